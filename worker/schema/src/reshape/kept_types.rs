@@ -47,13 +47,7 @@ impl KeptTypes {
         target: &TableModel,
     ) {
         let Some(alter) = statement.alter_table() else { return };
-        for clause in &alter.clauses {
-            if !matches!(clause.operation, Operation::Modify | Operation::Change) {
-                continue;
-            }
-            let old = clause.name().and_then(|name| before.column(&name));
-            let new = clause.new_name().and_then(|name| after.column(&name));
-            let Some((old, new)) = old.zip(new) else { continue };
+        for [old, new] in redefined_columns(&alter, [before, after]) {
             let Some(original) = target.column(&old.name) else { continue };
 
             let is_derived = !types::has_same_type(original, old)
@@ -100,13 +94,7 @@ impl TableRule {
             sql.is_some_and(|sql| executed.apply_alter(sql.canonical(), SqlMode::default()).is_ok())
         });
 
-        for clause in &alter.clauses {
-            if !matches!(clause.operation, Operation::Modify | Operation::Change) {
-                continue;
-            }
-            let old = clause.name().and_then(|name| before.column(&name));
-            let new = clause.new_name().and_then(|name| after.column(&name));
-            let Some((old, new)) = old.zip(new) else { continue };
+        for [old, new] in redefined_columns(&alter, [before, after]) {
             let Some(actual) = target.column(&old.name) else { continue };
             if !types::is_wider(&self.target_column(before, old), actual) {
                 continue;
@@ -147,6 +135,23 @@ impl TableRule {
             None => self.widenings.push(kept),
         }
     }
+}
+
+/// Returns each column that a MODIFY or CHANGE clause redefines, as it is before and after the statement.
+fn redefined_columns<'t>(
+    alter: &AlterTable<'_>,
+    [before, after]: [&'t TableModel; 2],
+) -> Vec<[&'t Column; 2]> {
+    let mut columns = Vec::new();
+    for clause in &alter.clauses {
+        if matches!(clause.operation, Operation::Modify | Operation::Change)
+            && let Some(old) = clause.name().and_then(|name| before.column(&name))
+            && let Some(new) = clause.new_name().and_then(|name| after.column(&name))
+        {
+            columns.push([old, new]);
+        }
+    }
+    columns
 }
 
 /// Returns the type of the target's column `actual`, with the collation that the source's change from `old` to `new`
