@@ -168,6 +168,29 @@ async fn a_checkpoint_without_a_usable_position_stops_the_task() -> Result<()> {
     assert_start_rejected(&fixture, 3, 51024, "has not started to sync").await
 }
 
+/// DM has copied the tables without the rules. The refusal must store nothing, or its advice would not work.
+#[tokio::test(flavor = "multi_thread")]
+async fn rules_are_refused_for_tables_that_dm_has_copied() -> Result<()> {
+    let mut fixture = start_fixture(Flavor::MariaDb, Flavor::MariaDb).await?;
+    let at = current_location(&fixture).await?;
+    write_dm_checkpoint(&fixture, "s1", "", &at, &at).await?;
+    fixture
+        .source
+        .run(&["INSERT INTO shop.t VALUES (1, 10, 'a')", "INSERT INTO shop.nokey VALUES (1)"])
+        .await?;
+    fixture.load_first();
+
+    fixture.set_rules("", "transform: {tables: [{schema: shop, table: t, exclude-columns: [v]}]}\n");
+    assert_start_rejected(&fixture, 1, 51261, "DM has already copied").await?;
+    assert!(fixture.target.rows("SELECT * FROM shop.t").await?.is_empty());
+
+    fixture.set_rules("", "");
+    let leader = fixture.leader(2).await?;
+    fixture.recreate_task(&leader, 2, |_| {}).await?;
+    leader.wait_for_stage(Stage::Running).await?;
+    assert_replicated(&fixture).await
+}
+
 /// The worker writes the row from which DM resumes, and later resumes from DM's update without repeating a
 /// change.
 #[tokio::test(flavor = "multi_thread")]
