@@ -312,6 +312,7 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions)
         with_equal_rows,
         healing,
         found_in_background,
+        with_equal_rows_in_background,
         with_changed_rules,
         ..
     }) = subtask.view.verification
@@ -321,24 +322,21 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions)
     };
 
     if with_equal_rows > 0 {
-        let predicate = format!(
-            "has {} with equal rows, but with other columns or indexes",
-            count_tables(with_equal_rows)
-        );
-        let advice = "`dmctl diff --status` lists the differences. Alter the tables on the side that the switch opens, and run \
-                      `dmctl diff` again.";
-        // These tables block only a forward switch. No row is lost, and the way back must stay open when the new side's
-        // DDL could not be replicated.
-        let line = if options.back { CheckedSubtask::warning } else { CheckedSubtask::blocker };
-        lines.push(line(subtask, "diff", &predicate, advice));
+        let is_confirmed = with_equal_rows > with_equal_rows_in_background;
+        lines.push(definitions_line(subtask, with_equal_rows, is_confirmed, options));
     }
 
-    if found_in_background > 0 {
-        lines.push(background_line(subtask, found_in_background, options));
+    let rows_in_background = found_in_background.saturating_sub(with_equal_rows_in_background);
+    if rows_in_background > 0 {
+        let tables = count_tables(rows_in_background);
+        let predicate = format!("has {tables} in which the background verification found differences");
+        let advice =
+            "`dmctl query-status` names the tables, and `dmctl diff --repair` makes their rows equal.";
+        lines.push(background_line(subtask, &predicate, advice, options));
     }
 
     // The lines above have reported a part of the different tables.
-    let different = different.saturating_sub(with_equal_rows + found_in_background);
+    let different = different.saturating_sub(with_equal_rows + rows_in_background);
     if different > 0 {
         let predicate = format!("has {} in which the last diff found differences", count_tables(different));
         let advice = "Make the rows equal with `dmctl diff --repair`. If a table's definition differs, alter the \
@@ -367,17 +365,47 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions)
     lines
 }
 
-/// Returns the line for the differences that no diff of the user has confirmed.
-fn background_line(subtask: &CheckedSubtask, tables: u64, options: &CutoverOptions) -> CutoverCheck {
+/// Returns the line for the tables that differ only in their definitions. `is_confirmed` is true if a diff of the user
+/// has found at least one of them.
+fn definitions_line(
+    subtask: &CheckedSubtask,
+    tables: u64,
+    is_confirmed: bool,
+    options: &CutoverOptions,
+) -> CutoverCheck {
     let predicate =
-        format!("has {} in which the background verification found differences", count_tables(tables));
-    let advice = "`dmctl query-status` names the tables, and `dmctl diff --repair` makes their rows equal.";
-    if options.allows(Risk::BackgroundDiff) {
+        format!("has {} with equal rows, but with other columns or indexes", count_tables(tables));
+
+    // No row is lost, and the way back must stay open when a column is wider on the target, or when the target's DDL could
+    // not be replicated. An ALTER TABLE before the switch would be a foreign write, which blocks the switch.
+    if options.back {
+        let advice = "`dmctl diff` lists the differences. If the application needs the other definitions, alter the \
+                      tables after the switch.";
         return subtask.warning("diff", &predicate, advice);
+    }
+
+    if is_confirmed {
+        let advice = "`dmctl diff --status` lists the differences. Alter the tables on the side that the switch opens, and \
+                      run `dmctl diff` again.";
+        return subtask.blocker("diff", &predicate, advice);
+    }
+    let advice = "`dmctl diff` lists the differences. Alter the tables on the side that the switch opens, and run it again.";
+    background_line(subtask, &predicate, advice, options)
+}
+
+/// Returns the line for differences that no diff of the user has confirmed.
+fn background_line(
+    subtask: &CheckedSubtask,
+    predicate: &str,
+    advice: &str,
+    options: &CutoverOptions,
+) -> CutoverCheck {
+    if options.allows(Risk::BackgroundDiff) {
+        return subtask.warning("diff", predicate, advice);
     }
     let advice =
         format!("{advice} To switch with the differences, add `--allow {}`.", Risk::BackgroundDiff.name());
-    subtask.blocker("diff", &predicate, &advice)
+    subtask.blocker("diff", predicate, &advice)
 }
 
 fn verified_message(subtasks: &[CheckedSubtask]) -> String {

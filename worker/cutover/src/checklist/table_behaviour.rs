@@ -36,7 +36,7 @@ pub(super) async fn describe_table_behaviour(
     for channel in topology.channels() {
         let Some((old, new)) = surveys.get(&channel.from).zip(surveys.get(&channel.to)) else { continue };
         let mut lines = Vec::new();
-        if let Err(failure) = Box::pin(check_tables(channel, old, new, &mut lines)).await {
+        if let Err(failure) = Box::pin(check_tables(topology, channel, old, new, &mut lines)).await {
             lines.push(Problem::from_failure(NAME, &failure));
         }
         for mut line in lines {
@@ -48,6 +48,7 @@ pub(super) async fn describe_table_behaviour(
 }
 
 async fn check_tables(
+    topology: &Topology,
     channel: &Channel,
     old: &Survey,
     new: &Survey,
@@ -87,7 +88,7 @@ async fn check_tables(
             }
         }
     }
-    lines.extend(describe_restrictions(restrictions));
+    lines.extend(describe_restrictions(topology, restrictions));
 
     if !is_ignored(&channel.subtask, deep_cascades::ITEM) {
         lines.extend(
@@ -150,7 +151,7 @@ fn restrictions_of(
     Ok(sentences.iter().map(|sentence| format!("{routed} ({})", sentence.trim_end_matches('.'))).collect())
 }
 
-fn describe_restrictions(mut restrictions: Vec<String>) -> Option<Problem> {
+fn describe_restrictions(topology: &Topology, mut restrictions: Vec<String>) -> Option<Problem> {
     if restrictions.is_empty() {
         return None;
     }
@@ -159,6 +160,8 @@ fn describe_restrictions(mut restrictions: Vec<String>) -> Option<Problem> {
     restrictions.dedup();
     let message =
         format!("the target can reject rows that the source accepts: {}", format_list(restrictions));
-    let advice = "Unless that is intended, alter these tables on the target before the switch.";
+    // Until the switch back, an ALTER TABLE on the idle side is a foreign write, which blocks that switch.
+    let moment = if topology.options.back { "after" } else { "before" };
+    let advice = format!("Unless that is intended, alter these tables on the target {moment} the switch.");
     Some(Problem::warning(NAME, message, advice))
 }

@@ -159,7 +159,9 @@ impl Ledger {
 
     /// Reports the rows that a background comparison has found different so far, because it may need days to finish.
     pub fn add_partial_difference(&mut self, result: &TableResult) {
-        let is_reported = self.records.get(&result.table).is_some_and(|record| record.different);
+        // A table that has differed only in its definition does not block a switch back, whereas these rows must.
+        let is_reported =
+            self.records.get(&result.table).is_some_and(|record| record.different && !record.has_equal_rows);
         if !is_reported && !self.is_superseded(&result.table, result.serial) {
             self.add_difference(result, false);
         }

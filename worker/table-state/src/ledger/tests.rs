@@ -227,6 +227,26 @@ fn an_acknowledged_table_raises_nothing_until_it_differs_in_another_way() {
 }
 
 #[test]
+fn an_unfinished_comparison_reports_rows_of_a_table_that_had_only_another_definition() {
+    let mut ledger = ledger_of(&["a"]);
+    let mut result = TableResult::new(table("a"), Outcome::OnlyDefinitionDiffers, ledger.serial(), 7);
+    result.is_background = true;
+    result.difference.definitions.insert(1);
+    ledger.begin_pass();
+    ledger.add_result(&result);
+    assert!(ledger.has_equal_rows(&table("a")));
+
+    ledger.end_pass(0);
+    ledger.begin_pass();
+    result.outcome = Outcome::Different;
+    result.difference.missing.count = 1;
+    ledger.add_partial_difference(&result);
+
+    assert!(!ledger.has_equal_rows(&table("a")));
+    assert_eq!(ledger.background_difference(&table("a")), Some(&result.difference));
+}
+
+#[test]
 fn the_background_verification_cannot_take_over_what_a_diff_has_found() {
     let mut ledger = ledger_of(&["a"]);
     find_missing_row(&mut ledger, 1, false);

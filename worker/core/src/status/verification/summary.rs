@@ -63,8 +63,11 @@ impl Summary {
             outdated: (outdated.len() + healing.len()) as u64,
             healing: healing.len() as u64,
             different: different.len() as u64,
-            with_equal_rows: count(&different, |table| ledger.has_equal_rows(table) && !is_background(table)),
+            with_equal_rows: count(&different, |table| ledger.has_equal_rows(table)),
             found_in_background: count(&different, is_background),
+            with_equal_rows_in_background: count(&different, |table| {
+                ledger.has_equal_rows(table) && is_background(table)
+            }),
             with_changed_rules: count(&outdated, |table| ledger.has_changed_rules(table)),
             acknowledged: tables.iter().filter(|table| ledger.is_acknowledged(table)).count() as u64,
             tables: list(&[
