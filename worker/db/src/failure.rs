@@ -101,6 +101,8 @@ impl TableFault {
 pub enum Repair {
     /// The account on the server in the error's scope lacks a privilege.
     Privileges,
+    /// The target has rejected the definition of a foreign key.
+    ForeignKey,
     /// The target table with this quoted name does not accept the source's rows.
     Table {
         target: String,

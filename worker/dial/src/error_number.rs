@@ -9,6 +9,8 @@
 /// server then skips the rest of the multi-statement request.
 pub const GUARD_FAILED: u16 = 1242;
 
+/// MariaDB returns this, with errno 150, for a foreign key that InnoDB rejects.
+pub const ER_CANT_CREATE_TABLE: u16 = 1005;
 pub const ER_DISK_FULL: u16 = 1021;
 pub const ER_DBACCESS_DENIED_ERROR: u16 = 1044;
 pub const ER_ACCESS_DENIED_ERROR: u16 = 1045;
@@ -45,6 +47,7 @@ pub const ER_FT_MATCHING_KEY_NOT_FOUND: u16 = 1191;
 pub const ER_UNKNOWN_SYSTEM_VARIABLE: u16 = 1193;
 pub const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
 pub const ER_LOCK_DEADLOCK: u16 = 1213;
+pub const ER_CANNOT_ADD_FOREIGN: u16 = 1215;
 /// A global privilege, such as SUPER, is missing.
 pub const ER_SPECIFIC_ACCESS_DENIED_ERROR: u16 = 1227;
 pub const ER_WRONG_VALUE_FOR_VAR: u16 = 1231;
@@ -98,6 +101,8 @@ pub const ER_INNODB_ONLINE_LOG_TOO_BIG: u16 = 1799;
 pub const ER_INTERNAL_ERROR: u16 = 1815;
 pub const ER_NOT_VALID_PASSWORD: u16 = 1819;
 pub const ER_MUST_CHANGE_PASSWORD: u16 = 1820;
+/// MySQL 5.7 can return this if ALTER TABLE adds a foreign key between different types.
+pub const ER_FK_INCORRECT_OPTION: u16 = 1825;
 pub const ER_PASSWORD_FORMAT: u16 = 1827;
 pub const ER_FK_COLUMN_CANNOT_CHANGE: u16 = 1832;
 pub const ER_FK_COLUMN_CANNOT_CHANGE_CHILD: u16 = 1833;
@@ -110,6 +115,7 @@ pub const ER_ACCOUNT_HAS_BEEN_LOCKED: u16 = 3118;
 /// A plaintext connection under `require_secure_transport`. MariaDB returns [`ER_ACCESS_DENIED_ERROR`] instead.
 pub const ER_SECURE_TRANSPORT_REQUIRED: u16 = 3159;
 pub const ER_TABLE_WITHOUT_PK: u16 = 3750;
+pub const ER_FK_INCOMPATIBLE_COLUMNS: u16 = 3780;
 pub const ER_CHECK_CONSTRAINT_VIOLATED: u16 = 3819;
 pub const ER_USER_ACCESS_DENIED_FOR_USER_ACCOUNT_BLOCKED_BY_PASSWORD_LOCK: u16 = 3955;
 /// MySQL does not replace a JSON duality view with an ordinary view, or the reverse.

@@ -23,9 +23,19 @@ use tracing::warn;
 /// Limits how long the report of a failure is delayed.
 const ADVICE_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(5));
 const ADVICE_ERROR: &str = "cannot build the statement that fixes the error";
+/// The advice for a new foreign key to a column that is wider on the side in charge. The general advice would lead to a
+/// foreign write on the idle side, and without the key, that side would miss its cascades.
+const FOREIGN_KEY_ON_IDLE_SIDE_ADVICE: &str = "If the statement adds a foreign key, check the type and the collation \
+    that the referenced column has on the target. Use binlog replace to replace the statement with one that gives the \
+    referencing column that type and collation, with a MODIFY clause if that column exists. Keep the key, because its \
+    cascades are not in the binlog.";
 
-/// Advises the CREATE TABLE or ALTER TABLE statement if the definition of a target table has caused `failure`.
+/// Advises the statement to run if the definition of a target table has caused `failure`.
 pub(crate) async fn with_table_statement(failure: Failure, context: &SubtaskContext) -> Failure {
+    if manual_repair(&failure) == Some(&Repair::ForeignKey) && context.writes_to_idle_side() {
+        return replace_general_advice(failure, Ok(Some(FOREIGN_KEY_ON_IDLE_SIDE_ADVICE.to_owned())));
+    }
+
     let Some(Repair::Table { target, defect, tracked }) = manual_repair(&failure) else { return failure };
     if context.subtask.transform.is_reversed && matches!(defect, TableDefect::Narrow(_)) {
         return replace_general_advice(failure, Ok(Some(narrower_way_back_advice(&context.task))));

@@ -41,6 +41,8 @@ case_files!(
     matching_rows_on_mariadb,
     latin1_readings,
     narrower_way_back,
+    definitions_and_switches,
+    definitions_and_switches_on_57,
     addresses_as_text,
     colliding_keys,
     colliding_keys_on_80,

@@ -1,17 +1,20 @@
 //! Converts errors of the target protocol into failures of a subtask.
 use dm_dial::error_number::{
     CASCADE_TABLE_LIMIT, ER_ACCESS_DENIED_ERROR, ER_BAD_DB_ERROR, ER_BAD_FIELD_ERROR, ER_BAD_NULL_ERROR,
-    ER_CHECK_CONSTRAINT_VIOLATED, ER_COLUMNACCESS_DENIED_ERROR, ER_DATA_TOO_LONG, ER_DBACCESS_DENIED_ERROR,
-    ER_DISK_FULL, ER_FK_COLUMN_CANNOT_CHANGE, ER_FK_COLUMN_CANNOT_CHANGE_CHILD, ER_HOST_NOT_PRIVILEGED,
-    ER_LOCK_WAIT_TIMEOUT, ER_NET_PACKET_TOO_LARGE, ER_NO_DEFAULT_FOR_FIELD, ER_NO_SUCH_TABLE,
-    ER_OPTION_PREVENTS_STATEMENT, ER_RECORD_FILE_FULL, ER_SECURE_TRANSPORT_REQUIRED,
+    ER_CANNOT_ADD_FOREIGN, ER_CANT_CREATE_TABLE, ER_CHECK_CONSTRAINT_VIOLATED, ER_COLUMNACCESS_DENIED_ERROR,
+    ER_DATA_TOO_LONG, ER_DBACCESS_DENIED_ERROR, ER_DISK_FULL, ER_FK_COLUMN_CANNOT_CHANGE,
+    ER_FK_COLUMN_CANNOT_CHANGE_CHILD, ER_FK_INCOMPATIBLE_COLUMNS, ER_FK_INCORRECT_OPTION,
+    ER_HOST_NOT_PRIVILEGED, ER_LOCK_WAIT_TIMEOUT, ER_NET_PACKET_TOO_LARGE, ER_NO_DEFAULT_FOR_FIELD,
+    ER_NO_SUCH_TABLE, ER_OPTION_PREVENTS_STATEMENT, ER_RECORD_FILE_FULL, ER_SECURE_TRANSPORT_REQUIRED,
     ER_TABLEACCESS_DENIED_ERROR, ER_TRUNCATED_WRONG_VALUE_FOR_FIELD, ER_WARN_DATA_OUT_OF_RANGE,
     TIDB_ENTRY_TOO_LARGE, WARN_DATA_TRUNCATED,
 };
 use dm_proto::error::{Code, Scope};
 use dm_schema::{quote_identifier, quote_string};
 use dm_target::{DdlJobState, Recovery, TargetError};
-use dm_worker_db::failure::{Failure, RetryPolicy, TableDefect, credential_workaround, login_workaround};
+use dm_worker_db::failure::{
+    Failure, Repair, RetryPolicy, TableDefect, credential_workaround, login_workaround,
+};
 use tracing::warn;
 
 use crate::context::Process;
@@ -24,6 +27,10 @@ const VALUE_ERRORS: [u16; 5] = [
     ER_TRUNCATED_WRONG_VALUE_FOR_FIELD,
     ER_DATA_TOO_LONG,
 ];
+
+/// The errors for a foreign key between columns of different types. The number depends on the server and the statement.
+const FOREIGN_KEY_ERRORS: [u16; 4] =
+    [ER_CANT_CREATE_TABLE, ER_CANNOT_ADD_FOREIGN, ER_FK_INCORRECT_OPTION, ER_FK_INCOMPATIBLE_COLUMNS];
 
 /// The workaround for a change that exceeds the target's `max_allowed_packet`.
 pub const RAISE_PACKET_LIMIT_WORKAROUND: &str = "Run \"SET GLOBAL max_allowed_packet = 1073741824;\" on the target, or set that parameter of a managed \
@@ -72,6 +79,7 @@ fn mark_repair(failure: Failure, error: &TargetError) -> Failure {
             ER_DBACCESS_DENIED_ERROR | ER_TABLEACCESS_DENIED_ERROR | ER_COLUMNACCESS_DENIED_ERROR => {
                 return failure.missing_privilege();
             }
+            code if FOREIGN_KEY_ERRORS.contains(&code) => return failure.with_repair(Repair::ForeignKey),
             ER_NO_SUCH_TABLE | ER_BAD_DB_ERROR | ER_BAD_FIELD_ERROR => (context, TableDefect::Missing),
             ER_NO_DEFAULT_FOR_FIELD => (context, TableDefect::RequiredColumn),
             code if VALUE_ERRORS.contains(&code) => (context, TableDefect::Narrow(None)),

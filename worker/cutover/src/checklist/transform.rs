@@ -92,6 +92,7 @@ pub(super) async fn judge_reversal(topology: &Topology) -> Result<Reversal, Fail
     let mut limits = Vec::new();
     if !widened.is_empty() {
         limits.push(format!("a value that needs the wider type of {}", format_list(widened)));
+        limits.push("a new foreign key to such a column".to_owned());
     }
     if topology.forward.iter().any(|channel| channel.subtask.transform.charset.is_some()) {
         limits.push("a character that the source's character set lacks".to_owned());
