@@ -7,7 +7,7 @@ use crate::{
     ledger::{Ledger, POISON},
     nodes::{
         configs, eventually, has_applied, leader, ledger, put, refused, start, start_all, stop_all,
-        wait_for_applied,
+        wait_for_applied, wait_for_voters,
     },
 };
 
@@ -123,7 +123,7 @@ mod smoke {
             wait_for_applied(node, done.index).await;
             assert!(has_applied(node, b"one"));
             assert_eq!(node.cluster_id().as_deref(), Some(cluster.as_str()));
-            let members = node.members();
+            let members = wait_for_voters(node, 3).await;
             let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
             assert_eq!(names, ["m1", "m2", "m3"]);
             assert!(

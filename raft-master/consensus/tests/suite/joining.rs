@@ -4,7 +4,7 @@ use dm_proto::peer::{JoinRequest, Node as PeerNode, peer_client::PeerClient};
 
 use crate::nodes::{
     Node, WAIT_TIMEOUT, config, configs, eventually, has_applied, leader, put, start, start_all, stop_all,
-    wait_for_applied,
+    wait_for_applied, wait_for_voters,
 };
 
 async fn wait_for_vote(node: &Node) {
@@ -50,7 +50,7 @@ async fn further_members_join_before_the_founders_start_and_while_one_is_down() 
     nodes.remove(1).shutdown().await;
     let last = start(&further("z")).await;
     wait_for_vote(&last).await;
-    assert_eq!(last.members().iter().filter(|member| member.voter).count(), 5);
+    wait_for_voters(&last, 5).await;
     nodes.push(last);
     stop_all(nodes).await;
 }

@@ -13,7 +13,7 @@ use openraft::{
 
 use crate::nodes::{
     Node, WAIT_TIMEOUT, config, configs, eventually, free_addr, leader, ledger, put, start, start_all,
-    stop_all, wait_for_applied,
+    stop_all, wait_for_applied, wait_for_voters,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
@@ -101,7 +101,7 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
         first
     };
     first.remove_member(id).await.unwrap();
-    assert_eq!(first.members().len(), 3);
+    wait_for_voters(&first, 3).await;
     put(&nodes, b"without").await;
     assert_reports_removal(&joined).await;
     nodes.push(joined);
@@ -330,7 +330,7 @@ async fn a_joint_membership_of_an_earlier_release_is_completed() {
     let configs = configs(temp.path(), &["m1", "m2", "m3"]);
     let nodes = start_all(&configs).await;
     put_everywhere(&nodes).await;
-    let members = nodes[0].members();
+    let members = wait_for_voters(&nodes[0], 3).await;
     stop_all(nodes).await;
     // The removal of m3 was interrupted after its first entry.
     let voters = [&members[..], &members[..2]].map(|set| set.iter().map(|member| member.id).collect());

@@ -4,7 +4,7 @@ use std::{
     time::Duration,
 };
 
-use dm_consensus::{Consensus, ConsensusConfig, ProposeError, StartError};
+use dm_consensus::{Consensus, ConsensusConfig, Member, ProposeError, StartError};
 use dm_tests::{Progress, poll};
 
 use crate::ledger::{Ledger, fingerprint};
@@ -114,6 +114,16 @@ pub(crate) async fn wait_for_applied(node: &Node, index: u64) {
     let mut watch = node.applied();
     let reached = tokio::time::timeout(WAIT_TIMEOUT, watch.wait_for(|applied| *applied >= index)).await;
     reached.expect("never applied").unwrap();
+}
+
+/// Waits until a node lists exactly `count` members that are all voters, and returns them. The list comes from
+/// openraft's metrics, which can be published after the entries that follow a membership have been applied.
+pub(crate) async fn wait_for_voters(node: &Node, count: usize) -> Vec<Member> {
+    eventually("the list of voters", async || {
+        let members = node.members();
+        (members.len() == count && members.iter().all(|member| member.voter)).then_some(members)
+    })
+    .await
 }
 
 pub(crate) async fn stop_all(nodes: Vec<Node>) {
