@@ -16,8 +16,8 @@ use tonic::{Code, Status};
 pub(crate) enum Failure {
     /// An error message, which is printed after `Error: `.
     Message(String),
-    /// The arguments are invalid. The command's help goes to standard output.
-    Usage { help: String, reason: String },
+    /// The arguments are invalid. The command's usage goes to standard output.
+    Usage { usage: String, reason: String },
     /// The command does not exist.
     UnknownCommand(String),
     /// The user requested help. The exit code is 0.
@@ -33,7 +33,7 @@ pub(crate) struct FailureOutput {
     pub stderr: String,
 }
 
-/// DM's error message for invalid arguments, which is printed after the help.
+/// DM's error message for invalid arguments, which is printed after the usage.
 const USAGE_ERROR: &str = "please check output to see error";
 
 impl Failure {
@@ -67,8 +67,8 @@ impl Failure {
     pub(crate) fn output(&self) -> FailureOutput {
         let (stdout, stderr) = match self {
             Self::Message(text) => (String::new(), format!("Error: {}\n", escape_controls(text))),
-            Self::Usage { help, reason } => {
-                (format!("{help}\n"), format!("Error: {USAGE_ERROR}\n{}\n", escape_controls(reason)))
+            Self::Usage { usage, reason } => {
+                (format!("{usage}\n"), format!("Error: {USAGE_ERROR}\n{}\n", escape_controls(reason)))
             }
             Self::UnknownCommand(text) => {
                 (String::new(), format!("Error: {}\nRun 'dmctl --help' for usage.\n", escape_controls(text)))

@@ -2,7 +2,7 @@
 
 use crate::args::Root;
 use crate::failure::Failure;
-use crate::help::{find_command, render_help};
+use crate::help::{find_command, render_brief_help, render_help, render_usage};
 use crate::passwords::mask_password;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, Command, CommandFactory};
@@ -31,14 +31,17 @@ fn convert(error: &clap::Error, mut root: Command, words: &[String]) -> Failure 
     root.build();
     let flag = context(ContextKind::InvalidArg);
     let name = context(ContextKind::InvalidSubcommand);
-    // The words before an unknown command select the help to print.
+    // The words before an unknown command select the usage to print.
     let understood = words.split(|word| !name.is_empty() && *word == name).next().unwrap_or_default();
     let (command, path) = find_command(&root, understood);
-    let usage = |reason| Failure::Usage { help: render_help(root.clone(), understood), reason };
+    let usage = |reason| Failure::Usage { usage: render_usage(root.clone(), understood), reason };
 
     match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+        ErrorKind::DisplayHelp if !words.iter().any(|word| word == "-h") => {
             Failure::Help(render_help(root.clone(), words))
+        }
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            Failure::Help(render_brief_help(root.clone(), words))
         }
         ErrorKind::InvalidSubcommand if path.is_empty() => {
             unknown_command(&root, &name, &context(ContextKind::SuggestedSubcommand))

@@ -35,6 +35,54 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Manage relay logs", &["start-relay", "pause-relay", "resume-relay", "stop-relay", "purge-relay"]),
 ];
 
+/// What `-h` lists for the commands that have too many flags for a screen: each argument with a summary of one line.
+pub(super) const MAIN_FLAGS: &[(&str, &[(&str, &str)])] = &[
+    (
+        "migrate",
+        &[
+            ("<SOURCE_URL>", "mysql://USER[:PASSWORD]@HOST[:PORT]/DB[,DB...]"),
+            ("<TARGET_URL>", "mysql://USER[:PASSWORD]@HOST[:PORT]"),
+            ("--dry-run", "Check both servers, and change nothing"),
+            ("--once", "Exit after the verification"),
+            ("--cutover", "Then move the application's writes to the target"),
+            ("--reverse", "After the switch, replicate back to the source"),
+            ("--admin <USER>", "Account that the switch never locks"),
+            ("--objects all", "Also migrate accounts, triggers and events"),
+            ("--tables <LIST>", "Migrate only these tables"),
+            ("--exclude <LIST>", "Migrate all but these tables"),
+        ],
+    ),
+    (
+        "cutover",
+        &[
+            ("<TASK>", "Name of the task, or its file"),
+            ("--dry-run", "Show the checklist, and change nothing"),
+            ("--reverse", "After the switch, replicate back to the source"),
+            ("--admin <USER>", "Account that is never locked"),
+            ("--yes", "Do not ask for confirmation"),
+            ("--status", "Show the stage and the side in charge"),
+            ("--undo", "Cancel a switch before its point of no return"),
+            ("--back", "Switch from the target back to the source"),
+            ("--finish", "End replication, and with it the way back"),
+        ],
+    ),
+    (
+        "diff",
+        &[
+            ("<TASK>", "Name of the task, or its file"),
+            ("--tables <LIST>", "Compare only these tables, as DB.TABLE or DB.*"),
+            ("--repair", "Make the target's rows equal to the source's; asks first"),
+            ("--fix-sql <FILE>", "Write the statements of a repair to this file"),
+            ("--detach", "Start the diff without waiting for its result"),
+            ("--status", "Show the running or the last diff"),
+            ("--stop", "Stop the running diff"),
+        ],
+    ),
+];
+
+/// The example in the brief help of the program and of `migrate`.
+pub(super) const MIGRATE_EXAMPLE: &str = "migrate mysql://dm@old-host/shop mysql://dm@new-host";
+
 /// The end of the program's own help.
 pub(super) const FIRST_STEPS: &str = r"  # Copy, follow and verify two databases. No cluster is needed.
   dmctl migrate mysql://user:password@old-host/shop,billing \

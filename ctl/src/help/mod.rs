@@ -1,6 +1,9 @@
 //! Renders the help from clap's definitions. clap's own help cannot group commands.
 
+mod brief;
 mod content;
+
+pub(crate) use brief::{render_brief_help, render_usage};
 
 use crate::terminal::{Line, Screen, Tone, display_width, wrap};
 use clap::{Arg, Command};
@@ -23,28 +26,30 @@ pub(crate) fn find_command<'a>(root: &'a Command, words: &[String]) -> (&'a Comm
     (command, path)
 }
 
-/// Renders the help of the command that `words` name.
+/// Renders the complete help of the command that `words` name.
 pub(crate) fn render_help(mut root: Command, words: &[String]) -> String {
     root.build();
     let (command, path) = find_command(&root, words);
     let screen = Screen::detect();
+    complete_page(&root, command, &path, &screen).render(&screen)
+}
 
-    let mut page = HelpPage { width: screen.columns.min(MAX_WIDTH), lines: Vec::new() };
+fn complete_page(root: &Command, command: &Command, path: &[&str], screen: &Screen) -> HelpPage {
+    let mut page = HelpPage::new(screen);
     page.add_text(&text_of(command.get_long_about().or(command.get_about())));
     page.add_text(&format!("\n{}", command.clone().render_usage()));
     if path.is_empty() {
-        page.add_overview(&root);
+        page.add_overview(root);
     } else {
         page.add_commands("Commands", command.get_subcommands().filter(|c| c.get_name() != "help"), false);
-        page.add_own_arguments(command, &root);
-        page.add_global_flags(&root);
-        page.add_examples(&path);
+        page.add_own_arguments(command, root);
+        page.add_global_flags(root);
+        page.add_examples(path);
     }
     if let Some(text) = command.get_after_long_help().or(command.get_after_help()) {
         page.add_text(&format!("\n{text}"));
     }
-
-    screen.render(&page.lines) + "\n"
+    page
 }
 
 struct HelpPage {
@@ -53,6 +58,14 @@ struct HelpPage {
 }
 
 impl HelpPage {
+    fn new(screen: &Screen) -> Self {
+        Self { width: screen.columns.min(MAX_WIDTH), lines: Vec::new() }
+    }
+
+    fn render(&self, screen: &Screen) -> String {
+        screen.render(&self.lines) + "\n"
+    }
+
     fn add_overview(&mut self, root: &Command) {
         for (title, names) in GROUPS {
             self.add_commands(title, names.iter().filter_map(|name| root.find_subcommand(name)), true);
@@ -162,7 +175,7 @@ fn text_of(text: Option<&impl ToString>) -> String {
 /// Returns the help text of `arg`, followed by its possible values and its default.
 fn describe_argument(arg: &Arg) -> String {
     if arg.get_id() == "help" {
-        return "Print the help".to_owned();
+        return "Print a summary (-h), or the complete help (--help)".to_owned();
     }
     let mut text = text_of(arg.get_long_help().or(arg.get_help()));
     if !arg.get_action().takes_values() {

@@ -94,14 +94,13 @@ mod smoke {
     #[tokio::test]
     async fn help_is_grouped_and_its_examples_parse() -> Result<()> {
         let terminal = Terminal::open("", 80, 24).await?;
-        let overview = terminal.run("dmctl").await?;
+        let overview = terminal.run("dmctl --help").await?;
         let titles: Vec<&str> =
             overview.lines().filter(|line| line.ends_with(':') && !line.starts_with(' ')).collect();
         ensure!(
             titles[0] == "Migrate a database:" && titles.ends_with(&["Global flags:", "Examples:"]),
             "{titles:?}"
         );
-        ensure!(overview == terminal.run("dmctl --help").await?);
         find_line(&terminal.run("! echo list-member | dmctl").await?, &["--master-addr not provided"])?;
         for path in command_paths() {
             let help = terminal.run(&format!("dmctl {path} --help")).await?;
@@ -115,7 +114,28 @@ mod smoke {
             );
         }
         ensure!(check_help(&overview)? > 0);
-        ensure!(terminal.run("dmctl help binlog skip").await? == terminal.run("dmctl binlog skip -h").await?);
+        ensure!(
+            terminal.run("dmctl help binlog skip").await? == terminal.run("dmctl binlog skip --help").await?
+        );
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn brief_help_fits_on_a_screen_and_a_mistake_prints_only_the_usage() -> Result<()> {
+        let terminal = Terminal::open("", 80, 24).await?;
+        let overview = terminal.run("dmctl -h").await?;
+        ensure!(overview == terminal.run("dmctl").await?);
+        for path in command_paths().into_iter().chain([String::new()]) {
+            let help = terminal.run(&format!("dmctl {path} -h")).await?;
+            ensure!(help.lines().count() < 24 && help.contains(&format!("Usage: dmctl {path}")), "{help}");
+            let examples = check_help(&help)?;
+            ensure!(path.contains(' ') || (examples > 0 && overview.contains(&path)), "{help}");
+        }
+
+        let usage = terminal.run("! dmctl migrate").await?;
+        find_line(&usage, &["Usage: dmctl migrate", "<SOURCE_URL>"])?;
+        find_line(&usage, &["missing argument", "<SOURCE_URL>"])?;
+        ensure!(usage.lines().count() < 12 && check_help(&usage)? == 1, "{usage}");
         Ok(())
     }
 }
