@@ -11,9 +11,11 @@ use crate::wording::Wording;
 use dm_proto::pb::{OperateTaskRequest, OperateTaskResponse, TaskOp};
 use serde_json::Value;
 use std::io::IsTerminal;
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Stdin};
+use tokio::net::unix::pipe;
 
 const MAX_LINE_BYTES: u64 = 16 << 20;
 
@@ -36,6 +38,42 @@ pub(crate) struct Context {
     pub(crate) has_failed: bool,
     /// The interactive mode and confirmations share one buffer, so that neither loses a line to the other.
     pub(crate) input: BufReader<Stdin>,
+}
+
+/// The end of a question that can become obsolete.
+pub(crate) enum Answer<T> {
+    Yes,
+    No,
+    /// The question no longer applies, for this reason.
+    Withdrawn(T),
+}
+
+fn ask(question: &str) -> Result<(), Failure> {
+    // A key that was pressed earlier must not answer the question.
+    if is_interactive_job() {
+        discard_typed_input()?;
+    }
+    write_stderr(&format!("{question} [y/N] "));
+    Ok(())
+}
+
+/// Discards what the user has typed on the terminal and dmctl has not read.
+pub(crate) fn discard_typed_input() -> Result<(), Failure> {
+    if !std::io::stdin().is_terminal() {
+        return Ok(());
+    }
+    rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush).map_err(terminal_error)
+}
+
+/// Waits until a line can be read from the terminal, without reading it.
+async fn wait_for_typed_line() -> std::io::Result<()> {
+    // Tokio has no type for a terminal, but the type for a pipe can watch any descriptor.
+    let terminal = std::io::stdin().as_fd().try_clone_to_owned()?;
+    pipe::Receiver::from_owned_fd_unchecked(terminal)?.readable().await
+}
+
+fn terminal_error(error: impl std::fmt::Display) -> Failure {
+    Failure::message(format!("cannot control the terminal: {error}"))
 }
 
 /// Returns true if progress may be drawn on standard error. It must not mix with JSON that a script reads
@@ -97,13 +135,34 @@ impl Context {
 
     /// Asks a yes-or-no question on standard error. Returns `None` if the input ends without an answer.
     pub(crate) async fn confirm(&mut self, question: &str) -> Result<Option<bool>, Failure> {
-        if is_interactive_job() && std::io::stdin().is_terminal() {
-            // A key that was pressed earlier must not answer the question.
-            rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush)
-                .map_err(|error| Failure::message(format!("cannot control the terminal: {error}")))?;
+        ask(question)?;
+        self.read_answer().await
+    }
+
+    /// Asks a yes-or-no question on the terminal, and withdraws it if `obsolete` completes before the user answers.
+    pub(crate) async fn confirm_until<T>(
+        &mut self,
+        question: &str,
+        obsolete: impl Future<Output = T>,
+    ) -> Result<Answer<T>, Failure> {
+        ask(question)?;
+
+        // A read cannot be cancelled, and would deliver a late answer to the next question. So it begins only when a
+        // complete line has been typed.
+        if self.input.buffer().is_empty() {
+            tokio::select! {
+                typed = wait_for_typed_line() => typed.map_err(terminal_error)?,
+                reason = obsolete => {
+                    write_stderr("\n\n");
+                    return Ok(Answer::Withdrawn(reason));
+                }
+            }
         }
 
-        write_stderr(&format!("{question} [y/N] "));
+        Ok(if self.read_answer().await? == Some(true) { Answer::Yes } else { Answer::No })
+    }
+
+    async fn read_answer(&mut self) -> Result<Option<bool>, Failure> {
         let answer = self.read_line().await?;
         write_stderr("\n");
         Ok(answer.map(|line| matches!(line.trim().to_ascii_lowercase().as_str(), "y" | "yes")))

@@ -18,6 +18,7 @@ mod interrupts;
 mod jsonpb;
 mod manual;
 mod migrate;
+mod name_lists;
 mod output;
 mod parse_error;
 mod passwords;
@@ -170,7 +171,7 @@ async fn run_without_masters(root: &Root, words: &[String]) -> Option<Result<Str
             )
     };
     if words.is_empty() && names_no_cluster() {
-        write_stdout(&help::render_help(Root::command(), &[]));
+        write_stdout(&help::render_brief_help(Root::command(), &[]));
         // A script that sends commands without an address must still fail.
         let is_user = std::io::stdin().is_terminal() && is_interactive_job();
         return if is_user { Some(Ok(String::new())) } else { None };

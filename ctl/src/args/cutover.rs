@@ -33,7 +33,7 @@ pub struct CutoverArgs {
     /// Accept the blocker with this name, which the checklist shows; can be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = Risk::NAMES, conflicts_with_all = ["status", "undo"])]
     pub allow: Vec<String>,
-    /// Also print each check that has passed, and all variables that differ
+    /// Also print each check that has passed, all variables that differ, and longer lists of names
     #[arg(long)]
     pub verbose: bool,
     /// Do not ask for confirmation

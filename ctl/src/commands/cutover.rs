@@ -2,10 +2,10 @@
 
 use super::overview::fetch_overview;
 use crate::args::CutoverArgs;
-use crate::context::{Context, shows_progress};
+use crate::context::{Answer, Context, shows_progress};
 use crate::cutover::{
-    CutoverClient, CutoverUpdate, cutover_command, format_report, is_running_switch, side_name,
-    switch_command, switch_error,
+    CutoverClient, CutoverReport, CutoverUpdate, cutover_command, format_report, is_running_switch,
+    is_same_state, side_name, switch_command, switch_error,
 };
 use crate::failure::Failure;
 use crate::files::resolve_task_name;
@@ -15,9 +15,7 @@ use crate::terminal::{Line, Progress, Screen, Tone};
 use crate::view::cutover as view;
 use dm_proto::cutover::CLEANUP_CHECK;
 use dm_proto::error::{Code, Error};
-use dm_proto::pb::{
-    Cutover, CutoverCheck, CutoverCheckState, CutoverOptions, CutoverStage, OperateCutoverResponse,
-};
+use dm_proto::pb::{Cutover, CutoverCheck, CutoverOptions, CutoverStage, OperateCutoverResponse};
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -66,14 +64,23 @@ struct CutoverCommand<'a> {
     client: CutoverClient,
     printer: Printer,
     task: String,
+    has_followed_switch: bool,
 }
 
-/// Runs the command. With JSON output, a failure also carries the document.
+/// What one invocation of the command has done.
+pub(crate) struct CutoverRun {
+    /// With JSON output, a failure also carries the document.
+    pub output: Result<String, Failure>,
+    /// The command has started a switch, or attached to one, and has printed its course.
+    pub has_followed_switch: bool,
+}
+
+/// Runs the command.
 pub(crate) async fn run_cutover(
     context: &mut Context,
     args: CutoverArgs,
     sources: Vec<String>,
-) -> Result<String, Failure> {
+) -> CutoverRun {
     let task = resolve_task_name(args.task.clone());
     // The only master that the user has specified may fail during the switch. If this request fails, the next
     // one is retried and reports the error.
@@ -88,14 +95,18 @@ pub(crate) async fn run_cutover(
         screen: if is_json { Screen::PIPE } else { Screen::detect() },
     };
     let client = CutoverClient::new(context, task.clone());
-    let mut command = CutoverCommand { context, client, printer, task };
+    let mut command = CutoverCommand { context, client, printer, task, has_followed_switch: false };
 
     let outcome = Box::pin(command.run_action(&args, &sources)).await;
-    if !is_json {
-        return outcome.map(|_| String::new());
-    }
+    let output = if is_json {
+        format_document(&command.client.report, outcome)
+    } else {
+        outcome.map(|_| String::new())
+    };
+    CutoverRun { output, has_followed_switch: command.has_followed_switch }
+}
 
-    let report = &command.client.report;
+fn format_document(report: &CutoverReport, outcome: Result<String, Failure>) -> Result<String, Failure> {
     match outcome {
         Ok(message) => Ok(format_report(report, true, &message)? + "\n"),
         Err(failure) => {
@@ -191,7 +202,7 @@ impl CutoverCommand<'_> {
             self.follow(current.id, Some(cancel)).await?
         } else {
             let plan = self.check(options).await?;
-            self.confirm_switch(&plan, options, confirmed).await?;
+            self.confirm_switch(&plan, options, current, confirmed).await?;
             // Catch Ctrl-C before the request is sent, because the switch can start without a response.
             let cancel = self.context.interrupts.catch_next();
             let id = self.start(&plan, current).await?;
@@ -209,14 +220,20 @@ impl CutoverCommand<'_> {
         &mut self,
         plan: &OperateCutoverResponse,
         options: &CutoverOptions,
+        current: &Cutover,
         confirmed: bool,
     ) -> Result<(), Failure> {
         let rejected = |reason: &str, advice: String| {
             let message = format!("the switch of task {} was not started, because {reason}", self.task);
             Err(Code::CutoverRejected.error(message).with_workaround(advice).into())
         };
-        let lines = view::render_switch_plan(plan, self.printer.verbose, &self.printer.screen);
-        if !self.printer.print_block(&lines) {
+        let Printer { verbose, screen, .. } = self.printer;
+        let is_printed = if confirmed {
+            self.printer.print_block(&view::render_switch_plan(plan, verbose, &screen))
+        } else {
+            self.printer.print(&view::render_decision(plan, verbose, &screen))
+        };
+        if !is_printed {
             let advice = "Send the output to a terminal or a writable file.".to_owned();
             return rejected("the SQL that reopens the old side cannot be printed", advice);
         }
@@ -224,19 +241,11 @@ impl CutoverCommand<'_> {
             return Ok(());
         }
 
-        // The last line before the question says how old the evidence is.
-        let is_verified = |check: &&CutoverCheck| {
-            check.name == "diff" && check.state() == CutoverCheckState::CutoverCheckPassed
-        };
-        if let Some(check) = plan.checks.iter().find(is_verified) {
-            self.printer.print_block(&[Line::plain(format!("Verification: {}.", check.message))]);
-        }
-
         if !std::io::stdin().is_terminal() {
             let advice = format!("Run `{} --yes`.", switch_command(&self.task, options));
             return rejected("there is no terminal to confirm it", advice);
         }
-        self.confirm(&format!("Switch to the {} now?", side_name(!options.back))).await
+        self.confirm(&format!("Switch to the {} now?", side_name(!options.back)), current).await
     }
 
     async fn start(&mut self, plan: &OperateCutoverResponse, previous: &Cutover) -> Result<u64, Failure> {
@@ -277,7 +286,7 @@ impl CutoverCommand<'_> {
                 None => view::render_finish_plan(current, force, &self.printer.screen),
             };
             self.printer.print_block(&plan);
-            self.confirm("Finish the cutover?").await?;
+            self.confirm("Finish the cutover?", current).await?;
         }
 
         // The advice is no reason to keep a cutover from ending.
@@ -313,13 +322,32 @@ impl CutoverCommand<'_> {
         directory.map_or(Ok(Vec::new()), |directory| directory.saved_lines(RESTORE_SETTINGS))
     }
 
-    async fn confirm(&mut self, question: &str) -> Result<(), Failure> {
-        if with_interrupt_notice(NOT_CONFIRMED, self.context.confirm(question)).await? == Some(true) {
-            return Ok(());
-        }
-        let error =
-            Code::CutoverRejected.error(format!("the command for task {} was not confirmed", self.task));
-        Err(error.with_workaround("Nothing was changed. To confirm, answer `y`, or add --yes.").into())
+    /// Asks a question about the cutover in the state `shown`. Another client, such as the web page, can change that state
+    /// while the question waits, and the answer would then apply to something that the user has not seen.
+    async fn confirm(&mut self, question: &str, shown: &Cutover) -> Result<(), Failure> {
+        let mut watcher = CutoverClient::new(self.context, self.task.clone());
+        let change = Box::pin(watcher.wait_for_change(shown));
+        let answer =
+            with_interrupt_notice(NOT_CONFIRMED, self.context.confirm_until(question, change)).await?;
+
+        let current = match answer {
+            Answer::Withdrawn(current) => current,
+            Answer::Yes => {
+                let current = self.client.fetch().await?;
+                if is_same_state(&current, shown) {
+                    return Ok(());
+                }
+                current
+            }
+            Answer::No => {
+                let error = Code::CutoverRejected
+                    .error(format!("the command for task {} was not confirmed", self.task));
+                return Err(error
+                    .with_workaround("Nothing was changed. To confirm, answer `y`, or add --yes.")
+                    .into());
+            }
+        };
+        Err(changed_state_error(&self.task, &current).into())
     }
 
     /// Follows switch `id`, and fails unless it settles in the stage `expected`.
@@ -338,6 +366,7 @@ impl CutoverCommand<'_> {
 
     /// Prints the timeline of switch `id` as it grows, and then the outcome.
     async fn follow(&mut self, id: u64, cancel: Option<oneshot::Receiver<()>>) -> Result<Cutover, Failure> {
+        self.has_followed_switch = true;
         let printer = self.printer;
         let notice = self.detach_notice();
         let visible = self.shows_progress();
@@ -363,4 +392,18 @@ impl CutoverCommand<'_> {
     fn shows_progress(&self) -> bool {
         shows_progress(Some(self.context.output_or_auto()))
     }
+}
+
+fn changed_state_error(task: &str, current: &Cutover) -> Error {
+    if current.stage() == CutoverStage::CutoverNone {
+        let error =
+            Code::CutoverRejected.error(format!("task {task} was removed while the question was open"));
+        return error.with_workaround("`dmctl query-status` lists the tasks.");
+    }
+
+    let stage = current.stage().label();
+    let message =
+        format!("another client has changed the cutover of task {task}, whose stage is now {stage}");
+    let advice = format!("`{}` shows which side is in charge.", cutover_command(task, "--status"));
+    Code::CutoverRejected.error(message).with_workaround(advice)
 }

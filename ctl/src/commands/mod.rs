@@ -125,7 +125,7 @@ async fn dispatch_command(
         Command::Top(args) => return top::run_top(context, args, sources).await,
         Command::Diff(args) => return diff::run_diff(context, args, sources).await,
         Command::CheckQueries(args) => return check_queries::run_check_queries(context, args).await,
-        Command::Cutover(args) => return cutover::run_cutover(context, args, sources).await,
+        Command::Cutover(args) => return cutover::run_cutover(context, args, sources).await.output,
         Command::Binlog(args) if matches!(args.verb, BinlogCommand::Show { .. }) => {
             return binlog::run_binlog(context, args, sources).await;
         }

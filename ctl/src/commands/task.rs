@@ -9,6 +9,7 @@ use crate::{
     files::{read_config, resolve_task_name},
     jsonpb, table,
     terminal::Screen,
+    terminal::pluralise,
 };
 use dm_proto::{
     config::{TaskConfig, parse_size},
@@ -186,8 +187,11 @@ pub(super) async fn reload(
     if !args.yes {
         let tables = send_reload(context, ReloadRequest { dry_run: true, ..request.clone() }).await?.tables;
         let lines: String = tables.iter().map(|table| format!("  {}\n", table.escape_debug())).collect();
-        let question =
-            format!("These tables will be emptied on the target, and copied again:\n{lines}Continue?");
+        // A long list scrolls its heading away, so the question repeats it.
+        let count = pluralise(tables.len(), "table");
+        let question = format!(
+            "These tables will be emptied on the target, and copied again:\n{lines}Empty and copy {count}?"
+        );
         if context.confirm(&question).await? != Some(true) {
             let error =
                 Code::ReloadRejected.error(format!("the reload of task {} was not confirmed", request.task));

@@ -1,8 +1,9 @@
 //! Follows a cutover until its stage is settled.
 
-use super::{CutoverClient, cutover_command, describe_stage};
+use super::{CutoverClient, cutover_command, describe_stage, is_same_state};
 use crate::failure::Failure;
 use dm_proto::error::{Code, Error};
+use dm_proto::error_text::has_code;
 use dm_proto::pb::{Cutover, CutoverEvent, ProcessError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -98,6 +99,21 @@ impl CutoverClient {
             show(CutoverUpdate::UndoFailed(failure));
         }
         self.follow(cutover.id, None, show).await
+    }
+
+    /// Waits until the task's last switch is no longer `known`, or is in another stage. Returns the new state, which is
+    /// empty if the task has been removed.
+    pub(crate) async fn wait_for_change(&mut self, known: &Cutover) -> Cutover {
+        let mut known_events = known.timeline.len();
+        loop {
+            match self.poll(known_events as u32, POLL_WAIT_MS).await {
+                Ok(current) if !is_same_state(&current, known) => return current,
+                Ok(current) => known_events = current.timeline.len(),
+                Err(failure) if has_code(&failure.text(), Code::TaskNotFound) => return Cutover::default(),
+                // The request that follows the wait reports the failure if it lasts.
+                Err(_) => tokio::time::sleep(Duration::from_millis(POLL_WAIT_MS.into())).await,
+            }
+        }
     }
 
     fn is_stalled(&self, cutover: &Cutover, watch: &StageWatch) -> bool {

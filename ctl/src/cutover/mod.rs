@@ -9,7 +9,8 @@ pub(crate) use client::CutoverClient;
 pub(crate) use follow::CutoverUpdate;
 pub(crate) use json::{format_checks, format_report};
 pub(crate) use report::{
-    CutoverReport, check_state_name, describe_stage, is_running_switch, side_name, switch_error,
+    CutoverReport, check_state_name, describe_stage, is_running_switch, is_same_state, side_name,
+    switch_error,
 };
 
 use dm_proto::cutover::DEFAULT_TIMEOUT;

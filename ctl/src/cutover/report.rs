@@ -1,6 +1,7 @@
 //! Decides what the state of a cutover means.
 
 use super::{cutover_command, switch_command};
+use crate::name_lists::shorten_name_lists;
 use dm_proto::error::{Code, Error};
 use dm_proto::pb::{
     Cutover, CutoverCheck, CutoverCheckState, CutoverMarks, CutoverOptions, CutoverServer, CutoverStage,
@@ -27,7 +28,7 @@ impl CutoverReport {
     /// Returns the error for the blockers of a switch with `options`, if the checklist has any.
     pub(crate) fn blocker_error(&self, options: &CutoverOptions) -> Option<Error> {
         let mut blockers = self.checks.iter().filter(|check| check.is_blocker());
-        let first = blockers.next()?.message.trim_end_matches('.');
+        let first = shorten_name_lists(blockers.next()?.message.trim_end_matches('.'));
         let others = match blockers.count() {
             0 => String::new(),
             count => format!(" (and {count} more)"),
@@ -51,6 +52,11 @@ pub(crate) fn is_running_switch(cutover: &Cutover, task: &str, requested: &Cutov
         && running.force == requested.force
         && (running.reverse || !requested.reverse)
         && requested.admins.iter().all(|admin| running.admins.contains(admin))
+}
+
+/// Returns whether both describe the same switch in the same stage.
+pub(crate) fn is_same_state(one: &Cutover, other: &Cutover) -> bool {
+    one.id == other.id && one.stage == other.stage
 }
 
 /// Returns the error of a settled switch, unless the switch is complete. The point of no return is not enough,

@@ -15,6 +15,7 @@ use super::{
     server::Side,
 };
 use crate::{
+    name_lists::shorten_name_lists,
     private_cluster::{DataDir, RESTORE_SETTINGS},
     terminal::Tone,
 };
@@ -114,8 +115,8 @@ impl Migration {
             }
             match line.state() {
                 CheckState::Failure => self.print_blocker(line),
-                CheckState::Success => self.console.entry(Tone::Strong, "Note", &line.message),
-                _ => self.console.entry(Tone::Warning, "Warning", &line.message),
+                CheckState::Success => self.print_message(Tone::Strong, "Note", line),
+                _ => self.print_message(Tone::Warning, "Warning", line),
             }
             if line.object.is_empty() && printed.insert(&line.instruction) {
                 self.console.detail(&line.instruction);
@@ -142,7 +143,15 @@ impl Migration {
                 self.console.entry(Tone::Bad, "Blocker", reason);
                 self.console.command(flags);
             }
-            _ => self.console.entry(Tone::Bad, "Blocker", &line.message),
+            _ => self.print_message(Tone::Bad, "Blocker", line),
+        }
+    }
+
+    fn print_message(&self, tone: Tone, label: &str, line: &CheckLine) {
+        if self.plan.args.switch.verbose {
+            self.console.entry(tone, label, &line.message);
+        } else {
+            self.console.entry(tone, label, &shorten_name_lists(&line.message));
         }
     }
 

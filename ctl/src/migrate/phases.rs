@@ -4,11 +4,12 @@ use super::follow::Readiness;
 use super::migration::Migration;
 use super::omissions::Omissions;
 use super::server::Side;
+use super::switch::has_left_the_source;
 use crate::diff::DiffReport;
 use crate::failure::Failure;
 use crate::terminal::Tone;
 use dm_proto::error::Code;
-use dm_proto::pb::{CfgType, CutoverStage};
+use dm_proto::pb::CfgType;
 
 impl Migration {
     /// Runs the migration from wherever an earlier run has stopped.
@@ -49,7 +50,7 @@ impl Migration {
 
             self.print_access();
             let cutover = self.phase("Switching", async |m| m.follow_switch(&cutover).await).await?;
-            if cutover.target_in_charge() || cutover.stage() == CutoverStage::CutoverFinished {
+            if has_left_the_source(&cutover) {
                 return self.continue_after_switch(&cutover).await;
             }
         }
@@ -70,7 +71,7 @@ impl Migration {
         }
 
         self.print_access();
-        self.copy_and_verify().await
+        self.copy_and_verify(cutover.id).await
     }
 
     async fn check_and_start(
@@ -101,7 +102,7 @@ impl Migration {
         self.phase("Checking", start).await
     }
 
-    async fn copy_and_verify(&mut self) -> Result<(), Failure> {
+    async fn copy_and_catch_up(&mut self) -> Result<(), Failure> {
         if self.plan.backup_position().is_some() {
             self.console.entry(
                 Tone::Good,
@@ -116,8 +117,29 @@ impl Migration {
             let position = self.phase("Following", Self::catch_up).await?;
             self.console.entry(Tone::Good, "Caught up", &format!("with the binlog at {position}"));
         }
+        Ok(())
+    }
 
-        let report = self.phase("Verifying", Self::verify).await;
+    /// Runs the phases after the check. `last_switch` is the ID of the task's latest switch before them, or 0.
+    async fn copy_and_verify(&mut self, mut last_switch: u64) -> Result<(), Failure> {
+        let report = match self.copy_and_catch_up().await {
+            Ok(()) => Ok(self.phase("Verifying", Self::verify).await),
+            Err(failure) => Err(failure),
+        };
+
+        // The web page allows a switch as soon as the copy is complete.
+        let awaits_switch = self.plan.args.switch.cutover || !self.plan.ends_by_itself();
+        if awaits_switch
+            && self.data_dir.is_some()
+            && let Some(cutover) = self.follow_other_switch(last_switch).await?
+        {
+            if has_left_the_source(&cutover) {
+                return self.continue_after_switch(&cutover).await;
+            }
+            last_switch = cutover.id;
+        }
+
+        let report = report?;
         if !self.plan.ends_by_itself() {
             // A failed verification does not end the command. Replication has to continue, so that the user can repair
             // the target and compare again.
@@ -130,7 +152,7 @@ impl Migration {
 
         self.require_equal(&report?)?;
         if self.plan.args.switch.cutover {
-            return self.switch().await;
+            return self.switch(last_switch).await;
         }
 
         let mut text = "Later changes on the source are not copied.".to_owned();

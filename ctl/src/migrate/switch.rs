@@ -3,6 +3,7 @@
 use super::follow::Readiness;
 use super::migration::Migration;
 use crate::commands::run_cutover;
+use crate::context::discard_typed_input;
 use crate::cutover::{CutoverClient, CutoverUpdate, switch_error};
 use crate::failure::Failure;
 use crate::terminal::Tone;
@@ -10,14 +11,33 @@ use crate::view::cutover::{render_outcome, render_update, summarise};
 use crate::wording::Wording;
 use dm_proto::error::Code;
 use dm_proto::error_text::has_code;
-use dm_proto::pb::Cutover;
+use dm_proto::pb::{Cutover, CutoverStage};
+
+/// Returns true if the task no longer replicates from the source after the settled `cutover`.
+pub(super) fn has_left_the_source(cutover: &Cutover) -> bool {
+    cutover.target_in_charge() || cutover.stage() == CutoverStage::CutoverFinished
+}
 
 impl Migration {
-    /// Moves the application's writes to the target.
-    pub(super) async fn switch(&mut self) -> Result<(), Failure> {
-        self.console.print_rendered("");
-        let args = self.plan.args.switch.for_task(&self.plan.task);
-        let outcome = Box::pin(run_cutover(&mut self.context, args, Vec::new())).await;
+    /// Moves the application's writes to the target. `last_switch` is the ID of the latest switch that this run knows.
+    pub(super) async fn switch(&mut self, mut last_switch: u64) -> Result<(), Failure> {
+        let outcome = loop {
+            self.console.print_rendered("");
+            let args = self.plan.args.switch.for_task(&self.plan.task);
+            let run = Box::pin(run_cutover(&mut self.context, args, Vec::new())).await;
+            if run.has_followed_switch {
+                break run.output;
+            }
+
+            let Some(cutover) = self.follow_other_switch(last_switch).await? else { break run.output };
+            if has_left_the_source(&cutover) {
+                return self.continue_after_switch(&cutover).await;
+            }
+
+            // The other switch was undone, so ask again. A late answer to the first question must not count.
+            last_switch = cutover.id;
+            discard_typed_input()?;
+        };
 
         if let Ok(stdout) | Err(Failure::Report { stdout, .. }) = &outcome {
             self.record_output("cutover", stdout)?;
@@ -30,6 +50,23 @@ impl Migration {
         self.print_omissions();
         let cutover = self.fetch_cutover().await?;
         self.continue_after_switch(&cutover).await
+    }
+
+    /// Follows a switch that another client has started after `last_switch`, and returns it when it is settled. That
+    /// switch makes the steps of this run fail, but an exit would end its way back together with the private cluster.
+    pub(super) async fn follow_other_switch(&mut self, last_switch: u64) -> Result<Option<Cutover>, Failure> {
+        let cutover = self.fetch_cutover().await?;
+        if cutover.id <= last_switch {
+            return Ok(None);
+        }
+
+        self.console.entry(
+            Tone::Strong,
+            "Cutover",
+            "Another client, such as the web page, has started a switch.",
+        );
+        let settled = self.phase("Switching", async |m| m.follow_switch(&cutover).await).await?;
+        Ok(Some(settled))
     }
 
     /// Keeps running if the reverse task or the user needs the private cluster.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::migration::Migration;
 use super::omissions::Omissions;
 use crate::failure::Failure;
+use crate::name_lists::join_few_names;
 use crate::terminal::{Tone, pluralise};
 use crate::view::render_diff;
 use crate::{
@@ -21,7 +22,8 @@ impl Migration {
         let left_behind = [self.plan.excluded_objects.clone(), tolerated].concat();
         for (label, field, names) in [("Replaced", "replaced", replaced), ("Omitted", "omitted", left_behind)]
         {
-            self.console.entry(Tone::Warning, label, &names.join(", "));
+            let text = if self.plan.args.switch.verbose { names.join(", ") } else { join_few_names(&names) };
+            self.console.entry(Tone::Warning, label, &text);
             self.record(field, names.into());
         }
     }

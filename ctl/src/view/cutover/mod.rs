@@ -1,9 +1,11 @@
 //! Renders the plan, the timeline and the state of a cutover. Accounts, SQL, positions and commands are never
 //! shortened, because the operator may have to copy them.
 
+mod decision;
 mod plan;
 mod status;
 
+pub(crate) use decision::render_decision;
 pub(crate) use plan::{render_checklist, render_cleanup, render_finish_plan, render_switch_plan};
 pub(crate) use status::{
     describe_switch, render_foreign_writes, render_outcome, render_status, render_update, summarise,

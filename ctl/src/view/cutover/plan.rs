@@ -2,6 +2,7 @@
 
 use super::{render_hanging, render_open_sql, render_statements, server_name};
 use crate::cutover::{check_state_name, describe_stage, side_name};
+use crate::name_lists::shorten_name_lists;
 use crate::terminal::{Line, Screen, Tone, pluralise};
 use crate::view::blocks::{join_blocks, paragraph};
 use dm_proto::pb::{
@@ -9,7 +10,8 @@ use dm_proto::pb::{
     StopWrites,
 };
 
-/// Renders the blockers, the warnings, and what has passed. Unless the output is `verbose`, that takes one line.
+/// Renders the blockers, the warnings, and what has passed. Unless the output is `verbose`, the checks that have passed
+/// take one line, and long lists of names are shortened.
 pub(crate) fn render_checklist(checks: &[CutoverCheck], verbose: bool, screen: &Screen) -> Vec<Line> {
     let is_shown = |check: &&CutoverCheck| {
         verbose || check.is_consequence || check.state() != CutoverCheckState::CutoverCheckPassed
@@ -17,7 +19,7 @@ pub(crate) fn render_checklist(checks: &[CutoverCheck], verbose: bool, screen: &
     let (mut shown, passed): (Vec<_>, Vec<_>) = checks.iter().partition(is_shown);
     shown.sort_by_key(|check| std::cmp::Reverse(check.state()));
 
-    let mut lines = Vec::from_iter(shown.iter().flat_map(|check| render_check(check, screen)));
+    let mut lines = Vec::from_iter(shown.iter().flat_map(|check| render_check(check, verbose, screen)));
     if !passed.is_empty() {
         let text = format!("{}; --verbose lists them", pluralise(passed.len(), "check"));
         lines.push(Line::styled(Tone::Good, format!("{:9}", "PASSED")).with_span(Tone::Plain, text));
@@ -25,7 +27,7 @@ pub(crate) fn render_checklist(checks: &[CutoverCheck], verbose: bool, screen: &
     lines
 }
 
-fn render_check(check: &CutoverCheck, screen: &Screen) -> Vec<Line> {
+fn render_check(check: &CutoverCheck, verbose: bool, screen: &Screen) -> Vec<Line> {
     let tone = match check.state() {
         CutoverCheckState::CutoverCheckPassed => Tone::Good,
         CutoverCheckState::CutoverCheckWarning => Tone::Warning,
@@ -36,8 +38,9 @@ fn render_check(check: &CutoverCheck, screen: &Screen) -> Vec<Line> {
     let head = Line::styled(tone, format!("{:9}", state.to_uppercase()))
         .with_span(Tone::Strong, format!("{:11} ", check.name));
     let indent = head.width();
+    let message = if verbose { check.message.clone() } else { shorten_name_lists(&check.message) };
     [
-        render_hanging(head, Tone::Plain, &check.message, screen),
+        render_hanging(head, Tone::Plain, &message, screen),
         render_hanging(
             Line::spaces(indent).with_span(Tone::Faint, "fix  "),
             Tone::Plain,
@@ -52,14 +55,9 @@ fn render_check(check: &CutoverCheck, screen: &Screen) -> Vec<Line> {
 /// Renders the checklist, the accounts, the SQL that reopens the old side, and the consequences of a switch.
 pub(crate) fn render_switch_plan(plan: &OperateCutoverResponse, verbose: bool, screen: &Screen) -> Vec<Line> {
     let options = plan.options.clone().unwrap_or_default();
-    let heading = format!(
-        "Keep this SQL. It reopens the {} if the cluster is lost before the {} is opened:",
-        side_name(options.back),
-        side_name(!options.back)
-    );
     let is_blocked = plan.checks.iter().any(CutoverCheck::is_blocker);
 
-    // The consequences come last, directly above the prompt. They can wait while the switch is blocked.
+    // The consequences come last, where they stay on the screen. They can wait while the switch is blocked.
     let (consequences, checks): (Vec<_>, Vec<_>) =
         plan.checks.iter().cloned().partition(|check| check.is_consequence && !check.is_blocker());
     let checklist = render_checklist(&checks, verbose, screen);
@@ -70,13 +68,23 @@ pub(crate) fn render_switch_plan(plan: &OperateCutoverResponse, verbose: bool, s
     join_blocks([
         checklist,
         plan.servers.iter().flat_map(|server| render_accounts(server, screen)).collect(),
-        render_open_sql(&plan.servers, true, &heading, screen),
+        render_reopening_sql(plan, screen),
         if is_blocked { Vec::new() } else { render_consequences(&options, screen) },
         render_checklist(&consequences, verbose, screen),
     ])
 }
 
-fn render_accounts(server: &CutoverServer, screen: &Screen) -> Vec<Line> {
+pub(super) fn render_reopening_sql(plan: &OperateCutoverResponse, screen: &Screen) -> Vec<Line> {
+    let is_back = plan.options.as_ref().is_some_and(|options| options.back);
+    let heading = format!(
+        "Keep this SQL. It reopens the {} if the cluster is lost before the {} is opened:",
+        side_name(is_back),
+        side_name(!is_back)
+    );
+    render_open_sql(&plan.servers, true, &heading, screen)
+}
+
+pub(super) fn render_accounts(server: &CutoverServer, screen: &Screen) -> Vec<Line> {
     if server.accounts.is_empty() {
         return Vec::new();
     }
@@ -88,7 +96,7 @@ fn render_accounts(server: &CutoverServer, screen: &Screen) -> Vec<Line> {
     lines
 }
 
-fn render_consequences(options: &CutoverOptions, screen: &Screen) -> Vec<Line> {
+pub(super) fn render_consequences(options: &CutoverOptions, screen: &Screen) -> Vec<Line> {
     let old = side_name(options.back);
     let new = side_name(!options.back);
     let timeout = options.timeout();

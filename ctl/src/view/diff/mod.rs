@@ -12,6 +12,10 @@ use std::cmp::Reverse;
 
 const MAX_LISTED_TABLES: usize = 20;
 const MAX_LISTED_OBJECTS: usize = 10;
+/// The plan of a repair lists this many tables even on a small screen.
+const MIN_PLANNED_TABLES: usize = 3;
+/// The header of the plan's list, the count of the omitted tables, two empty lines and the question.
+const LINES_AROUND_PLAN: usize = 5;
 const MAX_DETAILED_TABLES: usize = 5;
 /// The limit for the rows, the definition differences and the notes of one table.
 const MAX_DETAILS: usize = 3;
@@ -61,21 +65,25 @@ pub(crate) fn render_repair_plan(report: &DiffReport, screen: &Screen) -> String
     let mut tables: Vec<&DiffTable> = report.repairable_tables().collect();
     // Deletions come first, because the source has no copy of those rows.
     tables.sort_by_key(|table| Reverse((table.extra, table.differing_rows())));
-    let rows = tables.iter().take(MAX_LISTED_TABLES).map(|t| {
-        [t.table.clone(), format_count(t.missing), format_count(t.different), format_count(t.extra)]
-            .map(Line::plain)
-    });
-    let mut list = Grid::new(PLAN_COLUMNS, rows).render(screen);
-    list.extend(omission(tables.len(), MAX_LISTED_TABLES, "more table"));
 
     let totals = report.totals();
     let [inserts, updates] = [totals.missing, totals.different].map(format_count);
     let deletes = pluralise(totals.extra as usize, "row");
-    let tables = pluralise(tables.len(), "target table");
+    let table_count = pluralise(tables.len(), "target table");
     let total =
-        format!("The repair will insert {inserts}, update {updates} and delete {deletes} in {tables}.");
-    let owners = render_other_owners(report, screen);
-    screen.render(&join_blocks([list, owners, paragraph(Tone::Strong, &total, screen)]))
+        format!("The repair will insert {inserts}, update {updates} and delete {deletes} in {table_count}.");
+    let closing = join_blocks([render_other_owners(report, screen), paragraph(Tone::Strong, &total, screen)]);
+
+    // The top of the list matters most, and must still be on the screen at the question.
+    let room = screen.rows.saturating_sub(closing.len() + LINES_AROUND_PLAN);
+    let max_tables = room.clamp(MIN_PLANNED_TABLES, MAX_LISTED_TABLES);
+    let rows = tables.iter().take(max_tables).map(|t| {
+        [t.table.clone(), format_count(t.missing), format_count(t.different), format_count(t.extra)]
+            .map(Line::plain)
+    });
+    let mut list = Grid::new(PLAN_COLUMNS, rows).render(screen);
+    list.extend(omission(tables.len(), max_tables, "more table"));
+    screen.render(&join_blocks([list, closing]))
 }
 
 /// Renders a warning for each table whose extra rows may belong to somebody else.

@@ -1,6 +1,7 @@
 //! Tests dmctl on a real terminal (tmux), against a cluster with injected faults.
 
 mod cutover;
+mod decision;
 mod diff;
 mod doctor;
 mod formats;

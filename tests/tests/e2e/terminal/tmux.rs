@@ -69,6 +69,11 @@ impl Terminal {
         Ok(self.tmux(&["capture-pane", "-p", "-J", "-S", "-"]).await?.trim_end().to_owned())
     }
 
+    /// Returns only the lines that the user sees without scrolling.
+    pub(crate) async fn visible_lines(&self) -> Result<String> {
+        self.tmux(&["capture-pane", "-p"]).await
+    }
+
     /// Returns the output since the last command started, including its colour sequences.
     pub(crate) async fn screen_with_colours(&self) -> Result<String> {
         self.tmux(&["capture-pane", "-p", "-e", "-J", "-S", "-"]).await
