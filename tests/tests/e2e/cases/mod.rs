@@ -28,6 +28,7 @@ case_files!(
     target_only_rows,
     target_only_rows_on_mariadb,
     repairs,
+    after_a_rehearsal,
     changed_rules,
     excluded_tables,
     rejected_ddl,
