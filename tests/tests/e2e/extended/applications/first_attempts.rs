@@ -1,4 +1,4 @@
-//! Moves the schemas of ten applications there and back as a new user would: with vendor defaults, accounts without
+//! Moves the schemas of fifteen applications there and back as a new user would: with vendor defaults, accounts without
 //! privileges, and only the printed scripts. Each test prints its row of the table in docs/internals/test-results.md.
 
 use std::{collections::BTreeSet, time::Duration};
@@ -73,9 +73,13 @@ pub(super) async fn assert_no_write_is_lost(server: &Database, acknowledged: &[W
     Ok(())
 }
 
-async fn install(server: &Database, file: &str) -> Result<()> {
-    let path = Packages::unpack().await?.root.join("usr/share").join(file);
-    let script = tokio::process::Command::new("zcat").arg("--force").arg(path).output().await?;
+/// Runs the scripts that the shell patterns `files` select, relative to the packages' `usr/share`.
+async fn install(server: &Database, files: &str) -> Result<()> {
+    let directory = Packages::unpack().await?.root.join("usr/share");
+    // Only Tango's scripts name their database.
+    let read = format!(r"set -o pipefail; zcat --force {files} | sed 's/\btango\./app./g'");
+    let script =
+        tokio::process::Command::new("bash").args(["-c", &read]).current_dir(directory).output().await?;
     ensure!(script.status.success(), "{script:?}");
     server
         .run(&["CREATE DATABASE app", "CREATE USER app IDENTIFIED BY 'app'", "GRANT ALL ON app.* TO app"])
@@ -86,16 +90,18 @@ async fn install(server: &Database, file: &str) -> Result<()> {
     server.run(&["CREATE TABLE app.acknowledged (id SERIAL, writer INT, serial INT)"]).await
 }
 
-async fn move_there_and_back(name: &str, (source, target): Pair, file: &str) -> Result<()> {
+async fn move_there_and_back(name: &str, (source, target): Pair, files: &str) -> Result<()> {
     let mut user = User::with_vendor_defaults([source, target]).await?;
     for server in [&user.source, &user.target] {
         server.run(&["DROP DATABASE IF EXISTS shop", "DROP USER owner"]).await?;
     }
-    install(&user.source, file).await?;
+    install(&user.source, files).await?;
     let applications = [Application::new(&user).await?, Application::new(&user).await?];
     let mut writers = Writers::start(Duration::from_millis(50), applications);
 
     let (mut run, refusals) = user.follow_scripts("app", &FLAGS, 3).await?;
+    let rounds_of_grants = refusals.iter().filter(|output| output.contains("  GRANT ")).count();
+    ensure!(rounds_of_grants == 1, "{refusals:#?}");
     run.wait_for(&["all equal", "has switched", "Way back"]).await?;
     let switched = run.output()?;
     writers.wait_for_write(writers.count() + 50).await?;
@@ -119,10 +125,10 @@ async fn move_there_and_back(name: &str, (source, target): Pair, file: &str) -> 
 }
 
 macro_rules! applications {
-    ($($name:ident: $pair:ident, $file:literal;)*) => {$(
+    ($($name:ident: $pair:ident, $files:literal;)*) => {$(
         #[tokio::test(flavor = "multi_thread")]
         async fn $name() -> Result<()> {
-            Box::pin(move_there_and_back(stringify!($name), pairs::$pair, $file)).await
+            Box::pin(move_there_and_back(stringify!($name), pairs::$pair, $files)).await
         }
     )*};
 }
@@ -131,11 +137,16 @@ applications! {
     bacula: MYSQL_57_TO_80, "dbconfig-common/data/bacula-director-mysql/install/mysql";
     cacti: MARIADB_TO_80, "cacti/conf_templates/cacti.sql";
     ejabberd: MYSQL_80_TO_MARIADB, "ejabberd/sql/mysql.sql";
+    freeradius: MARIADB_TO_80, "../../etc/freeradius/3.0/mods-config/sql/{main/mysql/{schema,process-radacct},ippool/mysql/{schema,procedure}}.sql";
     gammu: MYSQL_57_TO_84, "doc/gammu-smsd/examples/mysql-legacy.sql";
     icinga_db: MARIADB_TO_80, "icingadb/schema/mysql/schema.sql";
     icinga_director: MYSQL_57_TO_80, "icingaweb2/modules/director/schema/mysql.sql";
+    kamailio: MYSQL_80_TO_84, "kamailio/mysql/standard-create.sql $(ls kamailio/mysql/*.sql | grep -v -e standard -e ims_)";
     mediawiki: MARIADB_TO_MARIADB, "mediawiki/maintenance/tables-generated.sql";
+    ocs_inventory: MYSQL_57_TO_84, "ocsinventory-reports/files/ocsbase.sql";
+    powerdns: MYSQL_80_TO_MARIADB, "pdns-backend-mysql/schema/schema.mysql.sql";
     request_tracker: MYSQL_57_TO_84, "request-tracker5/etc/schema.mysql";
+    tango: MARIADB_TO_MARIADB, "tango-db/{create_db_tables,stored_proc}.sql";
     tiny_tiny_rss: MARIADB_TO_MARIADB, "tt-rss/schema/ttrss_schema_mysql.sql";
     zabbix: MYSQL_80_TO_84, "zabbix-server-mysql/schema.sql.gz";
 }
