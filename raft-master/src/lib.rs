@@ -18,6 +18,7 @@ mod master_monitor;
 mod masters;
 pub mod metrics;
 pub mod node;
+mod notifications;
 pub mod options;
 pub mod overview;
 mod program;

@@ -18,6 +18,7 @@ use crate::{
     master_monitor::monitor_masters,
     metrics::{Metrics, MetricsError},
     node::Node,
+    notifications::notify_while_leading,
     settings::Settings,
 };
 
@@ -135,6 +136,7 @@ impl Server {
             never = Box::pin(monitor_masters(&self.node)) => never,
             // The simulation checks nothing that depends on the history.
             never = history_recorder::maintain_history(&self.node), if !dm_net::is_simulated() => never,
+            never = Box::pin(notify_while_leading(&self.node)) => never,
             ended = &mut self.port => {
                 Err(FatalError::Engine(format!("the server on the client port stopped unexpectedly: {ended:?}")))
             }

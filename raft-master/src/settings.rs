@@ -1,11 +1,15 @@
 //! Settings of one master, validated.
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use dm_consensus::ConsensusConfig;
 use dm_net::{HostNames, Security};
+use dm_process::notify::NotifyProgram;
 use dm_proto::{
     config::{KeyRing, MasterConfig, MasterFile},
-    error::Error,
+    error::{Code, Error},
 };
 
 use crate::vault::Vault;
@@ -33,6 +37,8 @@ pub struct Settings {
     pub gateway: bool,
     /// Additional origins whose pages may make changes through the HTTP API.
     pub allowed_origins: Vec<String>,
+    /// The program that the leader runs for each notification.
+    pub notify_program: Option<NotifyProgram>,
     /// Decrypts the configurations in the state.
     pub vault: Vault,
     /// The effective configuration at start-up, as TOML.
@@ -41,7 +47,7 @@ pub struct Settings {
 
 impl Settings {
     /// Builds the settings from a validated configuration. Fails if a certificate, token or key file cannot
-    /// be loaded.
+    /// be loaded, or if the notification program cannot be run.
     pub fn from_config(config: &MasterConfig) -> Result<Self, Error> {
         let security =
             Security::for_node(config.tls.as_ref())?.with_join_token(config.join_token.as_ref())?;
@@ -78,6 +84,7 @@ impl Settings {
             openapi: config.openapi,
             gateway: config.gateway,
             allowed_origins: config.allowed_origins.clone(),
+            notify_program: config.notify_program.as_deref().map(locate_notify_program).transpose()?,
             vault: Vault::new(config.secret_key_path.as_deref().map(KeyRing::read).transpose()?),
             file: config.to_toml()?,
         })
@@ -97,6 +104,16 @@ impl Settings {
     pub fn host_names(&self) -> HostNames {
         HostNames { advertised: self.advertise.clone(), allowed_origins: self.allowed_origins.clone() }
     }
+}
+
+fn locate_notify_program(path: &Path) -> Result<NotifyProgram, Error> {
+    NotifyProgram::locate(path).map_err(|error| {
+        // The value is not quoted, because it may be the URL of a webhook with its token.
+        Code::MasterConfigToml
+            .error("`notify-program` is not the path of an executable file")
+            .with_cause(error)
+            .with_workaround("Correct or remove `notify-program`.")
+    })
 }
 
 /// Expands a listen address without a host, such as `:8261`, to all interfaces.

@@ -26,7 +26,7 @@ Exit code: 0 on success, 1 if the verification finds differences, otherwise 2.";
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct MigrateArgs {
-    /// `mysql://USER[:PASSWORD]@HOST[:PORT]/DB[,DB...]`
+    /// `mysql://USER[:PASSWORD]@HOST[:PORT]/DB[,DB...]`, or `/*` for all databases
     #[arg(value_parser = parse_secret)]
     pub source_url: Secret,
     /// `mysql://USER[:PASSWORD]@HOST[:PORT]`, optionally with a new name for each database
@@ -54,7 +54,7 @@ pub struct MigrateArgs {
     /// Share of the time in which the tables are compared in the background, or `off` (`diff.background`). Default: 5%.
     #[arg(long, value_name = "SHARE", value_parser = parse_share, conflicts_with = "copy_only")]
     pub background_diff: Option<String>,
-    /// Name of the task. Default: the name of the first database on the target.
+    /// Name of the task. Default: the name of the first database on the target, or `all-databases`.
     #[arg(long)]
     pub name: Option<String>,
     /// MySQL option file with the groups `[client]`, `[client_source]` and `[client_target]`. Default: `~/.my.cnf`.
@@ -73,6 +73,15 @@ pub struct MigrateArgs {
     /// Comma-separated pre-checks that do not stop the migration (`ignore-checking-items`)
     #[arg(long, value_name = "CHECKS", value_delimiter = ',')]
     pub ignore_checks: Vec<String>,
+    /// Program to run with a JSON event when something happens
+    ///
+    /// It runs when the task stops, loses its worker, differs, is ready or has switched, when a problem has ended, and when
+    /// the command exits.
+    #[arg(long, value_name = "FILE")]
+    pub notify: Option<PathBuf>,
+    /// Begin each message with the date and time in UTC
+    #[arg(long)]
+    pub timestamps: bool,
     #[command(flatten)]
     pub selection: SelectionArgs,
     #[command(flatten)]
@@ -89,6 +98,11 @@ pub struct MigrateArgs {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Selection")]
 pub struct SelectionArgs {
+    /// Migrate all databases except the system databases
+    ///
+    /// The first run determines the list, and a repeated command keeps it. `/*` in the source URL means the same.
+    #[arg(long)]
+    pub all_databases: bool,
     /// Comma-separated tables and views to migrate, as `[DATABASE.]TABLE`; `*` matches any text. Default: all.
     #[arg(long, value_name = "TABLES", value_delimiter = ',')]
     pub tables: Vec<String>,

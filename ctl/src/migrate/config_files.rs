@@ -16,11 +16,16 @@ impl Migration {
     pub(super) async fn print_config(&mut self, directory: Option<&Path>) -> Result<(), Failure> {
         // The files may be meant for workers in a network that this machine cannot reach, so a failed probe is only a
         // warning.
-        if let Err(failure) = self.probe_servers().await {
-            self.console.entry(Tone::Warning, "Warning", &failure.text());
-            self.console.detail(
-                "Review `security`, `enable-gtid` and `case-sensitive`, which depend on the servers.",
-            );
+        match self.probe_servers().await {
+            Ok(source) => self.resolve_databases(&source)?,
+            // Only the source knows the list of all databases.
+            Err(failure) if self.plan.source.has_all_databases => return Err(failure),
+            Err(failure) => {
+                self.console.entry(Tone::Warning, "Warning", &failure.text());
+                self.console.detail(
+                    "Review `security`, `enable-gtid` and `case-sensitive`, which depend on the servers.",
+                );
+            }
         }
 
         let files =

@@ -6,6 +6,8 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 const LABEL_WIDTH: usize = 10;
+const TIMESTAMP_FORMAT: &str = "%Y-%m-%dT%H:%M:%SZ ";
+const TIMESTAMP_WIDTH: usize = "2027-01-31T23:59:59Z ".len();
 /// The interval between two progress lines in a pipe. It doubles up to the maximum, so that a log of days stays small.
 const FIRST_LINE_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_LINE_INTERVAL: Duration = Duration::from_secs(60);
@@ -16,6 +18,7 @@ pub(super) struct Console {
     /// Whether to print to standard error, because standard output is reserved for a JSON document or for configuration
     /// files.
     uses_stderr: bool,
+    has_timestamps: bool,
     phase: &'static str,
     progress: Progress,
     last_line: Instant,
@@ -23,10 +26,11 @@ pub(super) struct Console {
 }
 
 impl Console {
-    pub(super) fn new(uses_stderr: bool) -> Self {
+    pub(super) fn new(uses_stderr: bool, has_timestamps: bool) -> Self {
         let progress = Progress::new("");
         Self {
             uses_stderr,
+            has_timestamps,
             phase: "",
             progress,
             last_line: Instant::now(),
@@ -35,7 +39,11 @@ impl Console {
     }
 
     pub(super) fn screen(&self) -> Screen {
-        if self.uses_stderr { Screen::PIPE } else { Screen::detect() }
+        let mut screen = if self.uses_stderr { Screen::PIPE } else { Screen::detect() };
+        if self.has_timestamps && !screen.is_pipe() {
+            screen.columns = screen.columns.saturating_sub(TIMESTAMP_WIDTH);
+        }
+        screen
     }
 
     /// Returns true if progress is drawn in place.
@@ -45,7 +53,11 @@ impl Console {
 
     /// Starts a phase, and returns its progress indicator for the caller to show.
     pub(super) fn begin(&mut self, phase: &'static str) -> Progress {
-        *self = Self { phase, progress: Progress::new(phase), ..Self::new(self.uses_stderr) };
+        *self = Self {
+            phase,
+            progress: Progress::new(phase),
+            ..Self::new(self.uses_stderr, self.has_timestamps)
+        };
         self.progress.clone()
     }
 
@@ -74,6 +86,13 @@ impl Console {
         self.print(&labels.zip(parts).map(line).collect::<Vec<_>>());
     }
 
+    /// Ends a log that has timestamps with the time of the exit, because the error that may follow has none.
+    pub(super) fn log_exit(&self, code: u8) {
+        if self.has_timestamps {
+            self.entry(Tone::Strong, "Exit", &format!("with code {code}"));
+        }
+    }
+
     /// Continues the previous entry.
     pub(super) fn detail(&self, text: &str) {
         self.entry(Tone::Plain, "", text);
@@ -92,7 +111,11 @@ impl Console {
 
     /// Prints text that was rendered for [`Self::screen`].
     pub(super) fn print_rendered(&self, text: &str) {
-        let text = format!("{text}\n");
+        let text = if self.has_timestamps {
+            add_timestamp(text, &chrono::Utc::now().format(TIMESTAMP_FORMAT).to_string())
+        } else {
+            format!("{text}\n")
+        };
         self.progress.suspend(|| {
             if self.uses_stderr {
                 write_stderr(&text);
@@ -101,4 +124,20 @@ impl Console {
             }
         });
     }
+}
+
+/// Puts `timestamp` before the first line of a message, and indents the others. Text that is indented already continues the
+/// previous message. Commands and SQL therefore get no timestamp, and can still be copied.
+fn add_timestamp(text: &str, timestamp: &str) -> String {
+    let mut stamped = String::new();
+    let mut is_first = true;
+    for line in text.split('\n') {
+        if !line.is_empty() {
+            let begins_message = is_first && !console::strip_ansi_codes(line).starts_with(' ');
+            stamped += &format!("{:TIMESTAMP_WIDTH$}{line}", if begins_message { timestamp } else { "" });
+            is_first = false;
+        }
+        stamped.push('\n');
+    }
+    stamped
 }

@@ -1,6 +1,7 @@
 //! The state that the phases of a migration share, and the requests that several of them send.
 
 use super::console::Console;
+use super::notifications::VerifiedFlag;
 use super::omissions::Omissions;
 use super::plan::Plan;
 use crate::client::CallOptions;
@@ -26,6 +27,7 @@ pub(super) struct Migration {
     pub json: Option<Map<String, Value>>,
     /// The command has reached its goal, and only keeps replicating.
     pub has_succeeded: bool,
+    pub has_verified: VerifiedFlag,
     /// The keys of the current findings that are already printed.
     pub shown_findings: BTreeSet<String>,
     /// The time since which the task has been unable to run.

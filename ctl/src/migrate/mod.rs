@@ -1,5 +1,6 @@
 //! `migrate`: copies, follows and verifies databases with one command, on a private cluster or on the user's.
 
+mod all_databases;
 mod check;
 mod check_report;
 mod config_files;
@@ -10,6 +11,7 @@ mod follow;
 mod login_file;
 mod migration;
 mod new_passwords;
+mod notifications;
 mod omissions;
 mod option_file;
 mod phases;
@@ -38,6 +40,7 @@ use crate::terminal::Tone;
 use crate::wording::Wording;
 use dm_proto::error::{Code, Error};
 use migration::Migration;
+use notifications::{Notifications, VerifiedFlag, Watcher};
 use plan::Plan;
 use serde_json::{Map, Value, json};
 use std::io::IsTerminal;
@@ -60,7 +63,15 @@ pub(crate) async fn run_migrate(
     }
 
     let mut json = (output == Some(OutputFormat::Json)).then(Map::new);
-    let outcome = Box::pin(run_on_cluster(args, flags, &mut json)).await;
+    let console = Console::new(json.is_some() || args.print_config == Some(None), args.timestamps);
+    let mut notifications = args.notify.as_deref().map(Notifications::start).transpose()?;
+    let outcome =
+        Box::pin(run_on_cluster(args, flags, console.clone(), notifications.as_mut(), &mut json)).await;
+
+    console.log_exit(outcome.as_ref().map_or_else(|failure| failure.exit_code(ERROR_CODE), |()| 0));
+    if let Some(notifications) = notifications {
+        Box::pin(notifications.finish(&outcome)).await;
+    }
     let Some(fields) = json else { return outcome.map(|()| String::new()) };
 
     let (code, error) = match outcome {
@@ -79,9 +90,15 @@ pub(crate) async fn run_migrate(
 async fn run_on_cluster(
     args: MigrateArgs,
     flags: &ConnectionArgs,
+    console: Console,
+    mut notifications: Option<&mut Notifications>,
     json: &mut Option<Map<String, Value>>,
 ) -> Result<(), Failure> {
     let mut plan = Plan::new(args)?;
+    if let Some(notifications) = &mut notifications {
+        notifications.task.clone_from(&plan.task);
+    }
+
     let choice = ClusterChoice::new(flags)?;
     check_switch_flags(&plan.args, &choice)?;
     if matches!(choice, ClusterChoice::Masters) && !plan.credentials().is_empty() {
@@ -125,11 +142,12 @@ async fn run_on_cluster(
     let output = if json.is_some() { OutputFormat::Json } else { OutputFormat::Table };
     let mut migration = Migration {
         context: connection::new_context(masters, flags, Some(output), interrupts)?,
-        console: Console::new(json.is_some() || prints_files),
+        console,
         data_dir: cluster.as_ref().map(|cluster| cluster.directory().path().to_owned()),
         plan,
         json: json.take(),
         has_succeeded: false,
+        has_verified: VerifiedFlag::default(),
         shown_findings: Default::default(),
         stalled_since: None,
         informed_leader: None,
@@ -143,9 +161,11 @@ async fn run_on_cluster(
     };
     migration.record("task", json!(migration.plan.task));
 
+    let watcher = notifications
+        .map(|notifications| notifications.watcher(&migration.context, migration.has_verified.clone()));
     let outcome = match cluster {
-        Some(cluster) => run_privately(&mut migration, cluster).await,
-        None => run_until_signal(&mut migration).await,
+        Some(cluster) => run_privately(&mut migration, cluster, watcher).await,
+        None => watched(watcher, Box::pin(run_until_signal(&mut migration))).await,
     };
 
     if migration.context.wording == Wording::FlagsWithoutCluster
@@ -208,7 +228,11 @@ async fn start_private_cluster(plan: &Plan, choice: ClusterChoice) -> Result<Opt
 }
 
 /// Runs the migration, and then stops the private cluster at a safe moment.
-async fn run_privately(migration: &mut Migration, mut cluster: PrivateCluster) -> Result<(), Failure> {
+async fn run_privately(
+    migration: &mut Migration,
+    mut cluster: PrivateCluster,
+    watcher: Option<Watcher<'_>>,
+) -> Result<(), Failure> {
     let work = async {
         let outcome = run_until_signal(migration).await;
         let interrupts = Interrupts::default();
@@ -226,11 +250,19 @@ async fn run_privately(migration: &mut Migration, mut cluster: PrivateCluster) -
     };
 
     let outcome = tokio::select! {
-        outcome = Box::pin(work) => outcome,
+        outcome = watched(watcher, Box::pin(work)) => outcome,
         error = cluster.supervise() => Err(error.into()),
     };
     cluster.stop().await;
     outcome
+}
+
+/// Runs `work`, and meanwhile the `watcher` of `--notify`, if there is one.
+async fn watched<T>(watcher: Option<Watcher<'_>>, work: impl Future<Output = T>) -> T {
+    match watcher {
+        Some(watcher) => Box::pin(watcher.watch_during(work)).await,
+        None => work.await,
+    }
 }
 
 async fn run_until_signal(migration: &mut Migration) -> Result<(), Failure> {

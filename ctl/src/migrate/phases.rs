@@ -19,6 +19,7 @@ impl Migration {
         }
 
         let stored = self.stored_file(CfgType::TaskType, self.plan.task.clone()).await?;
+        self.adopt_databases(stored.as_deref())?;
         let cutover = self.fetch_cutover().await?;
         let previous_source = match &stored {
             Some(stored) => self.adopt_source(stored).await?,
@@ -80,6 +81,7 @@ impl Migration {
         previous_source: Option<&str>,
     ) -> Result<(), Failure> {
         let source = self.phase("Checking", Self::probe_servers).await?;
+        self.resolve_databases(&source)?;
         self.offer_copy().await?;
         if let Some(stored) = stored {
             self.check_same_migration(stored)?;
@@ -140,6 +142,7 @@ impl Migration {
         }
 
         let report = report?;
+        self.has_verified.set();
         if !self.plan.ends_by_itself() {
             // A failed verification does not end the command. Replication has to continue, so that the user can repair
             // the target and compare again.

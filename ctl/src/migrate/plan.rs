@@ -19,7 +19,19 @@ use serde_json::{Map, Value, json};
 
 const MAX_NAME_CHARS: usize = 24;
 const MAX_DIFF_CONNECTIONS: u32 = 32;
-const SYSTEM_DATABASES: [&str; 5] = ["mysql", "sys", "information_schema", "performance_schema", "dm_meta"];
+/// The servers' own databases, including TiDB's, and those of raft-dm and DM.
+const SYSTEM_DATABASES: [&str; 8] = [
+    "mysql",
+    "sys",
+    "information_schema",
+    "performance_schema",
+    "inspection_schema",
+    "metrics_schema",
+    "dm_meta",
+    "dm_heartbeat",
+];
+/// The default name of a task for all databases. The name of the first one could change between two runs.
+const ALL_DATABASES_TASK: &str = "all-databases";
 
 /// A migration as the user has requested it.
 pub(super) struct Plan {
@@ -43,8 +55,7 @@ impl Plan {
     /// Validates the arguments without connecting to a server.
     pub(super) fn new(mut args: MigrateArgs) -> Result<Self, Error> {
         let [source, target] = parse_servers(&mut args)?;
-        check_databases(&source, &target)?;
-        let selection = block_allow_list(&source.databases, &args.selection.tables, &args.selection.exclude)?;
+        check_database_lists(&source, &target)?;
         let task = match &args.name {
             Some(name) if is_valid_name(name) => name.clone(),
             Some(_) => {
@@ -52,20 +63,17 @@ impl Plan {
                     "--name must have 1 to {MAX_NAME_CHARS} letters, digits, `_` or `-`"
                 )));
             }
+            None if source.has_all_databases => ALL_DATABASES_TASK.to_owned(),
             None => default_name(&target.databases[0]),
         };
         if args.selection.objects.len() > 1 && args.selection.objects.iter().any(|kind| kind == "none") {
             return Err(invalid("--objects: `none` cannot be combined with other values"));
         }
 
-        let plan = Self {
-            excluded_objects: qualify_objects(
-                &args.selection.exclude_objects,
-                &source.databases,
-                &target.databases,
-            )?,
+        let mut plan = Self {
+            excluded_objects: Vec::new(),
             definers: parse_definers(args.selection.definer.clone())?,
-            transform: parse_rules(&args.transform, &source.databases)?,
+            transform: TransformConfig::default(),
             args,
             task,
             source,
@@ -73,15 +81,42 @@ impl Plan {
             source_facts: ServerFacts::default(),
             target_facts: ServerFacts::default(),
             stored_source_id: None,
-            selection,
+            selection: json!({}),
         };
-
-        SourceConfig::parse(&to_request(&plan.source_file())?)?;
-        // Only the source knows whether two names that differ in case are two tables, so the masters check that later.
-        let mut task_file = plan.task_file();
-        task_file["case-sensitive"] = json!(true);
-        TaskConfig::parse(&to_request(&task_file)?)?;
+        if !plan.source.has_all_databases {
+            plan.parse_selection()?;
+        }
+        plan.check_files()?;
         Ok(plan)
+    }
+
+    /// Sets the list that `--all-databases` stands for, and validates the flags that depend on it.
+    pub(super) fn select_databases(&mut self, names: Vec<String>) -> Result<(), Error> {
+        self.target.databases.clone_from(&names);
+        self.source.databases = names;
+        self.parse_selection()?;
+        self.check_files()
+    }
+
+    /// Parses the flags that name tables and objects of the databases.
+    fn parse_selection(&mut self) -> Result<(), Error> {
+        let Self { args, source, target, .. } = self;
+        check_database_names(source, target)?;
+
+        let selection = &args.selection;
+        self.selection = block_allow_list(&source.databases, &selection.tables, &selection.exclude)?;
+        self.excluded_objects =
+            qualify_objects(&selection.exclude_objects, &source.databases, &target.databases)?;
+        self.transform = parse_rules(&args.transform, &source.databases)?;
+        Ok(())
+    }
+
+    fn check_files(&self) -> Result<(), Error> {
+        SourceConfig::parse(&to_request(&self.source_file())?)?;
+        // Only the source knows whether two names that differ in case are two tables, so the masters check that later.
+        let mut task_file = self.task_file();
+        task_file["case-sensitive"] = json!(true);
+        TaskConfig::parse(&to_request(&task_file)?).map(drop)
     }
 
     /// Returns the source's ID. It depends on the address, so that the same command for another source server cannot
@@ -266,7 +301,7 @@ fn parse_servers(args: &mut MigrateArgs) -> Result<[Server; 2], Error> {
     let parse = |side: Side, text: &Secret| {
         ServerUrl::parse(text.expose()).map_err(|reason| side.invalid_url(reason))
     };
-    let source = parse(Side::Source, &source_text)?;
+    let mut source = parse(Side::Source, &source_text)?;
     let mut target = parse(Side::Target, &target_text)?;
     for (side, url) in [(Side::Source, &source), (Side::Target, &target)] {
         if side.find_password_command(args)?.is_some() && url.password.is_some() {
@@ -280,6 +315,8 @@ fn parse_servers(args: &mut MigrateArgs) -> Result<[Server; 2], Error> {
     {
         write_stderr(&format!("Warning: the passwords stay visible in the process list: {error}\n"));
     }
+    source.has_all_databases |= args.selection.all_databases;
+    target.has_all_databases = source.has_all_databases;
     if target.databases.is_empty() {
         target.databases.clone_from(&source.databases);
     }
@@ -302,20 +339,32 @@ fn parse_servers(args: &mut MigrateArgs) -> Result<[Server; 2], Error> {
     ])
 }
 
-fn check_databases(source: &Server, target: &Server) -> Result<(), Error> {
-    if source.databases.is_empty() {
-        return Err(Side::Source.invalid_url("it names no database, as in mysql://USER@HOST/shop,billing"));
+/// Checks that the URLs select databases in one way, and that their lists match.
+fn check_database_lists(source: &Server, target: &Server) -> Result<(), Error> {
+    if source.has_all_databases {
+        if let Some(server) = [source, target].into_iter().find(|server| !server.databases.is_empty()) {
+            let error = server.side.invalid_url("it names databases, although all databases are selected");
+            return Err(error.with_workaround(
+                "Remove the names, or list the databases in the source URL instead of selecting all.",
+            ));
+        }
+    } else if source.databases.is_empty() {
+        let error = Side::Source.invalid_url("it names no database");
+        return Err(
+            error.with_workaround("List them, as in mysql://USER@HOST/shop,billing, or add --all-databases.")
+        );
     }
     if target.databases.len() != source.databases.len() {
         return Err(
             Side::Target.invalid_url("it must name no database, or one for each database of the source")
         );
     }
+    Ok(())
+}
 
+fn check_database_names(source: &Server, target: &Server) -> Result<(), Error> {
     for server in [source, target] {
-        if let Some(name) =
-            server.databases.iter().find(|name| SYSTEM_DATABASES.contains(&&*name.to_lowercase()))
-        {
+        if let Some(name) = server.databases.iter().find(|name| is_system_database(name)) {
             return Err(server.side.invalid_url(format!("`{name}` is a system database")));
         }
     }
@@ -326,6 +375,10 @@ fn check_databases(source: &Server, target: &Server) -> Result<(), Error> {
         return Err(invalid(format!("database `{name}` at {} is both source and target", source.address())));
     }
     Ok(())
+}
+
+pub(super) fn is_system_database(name: &str) -> bool {
+    SYSTEM_DATABASES.iter().any(|system| system.eq_ignore_ascii_case(name))
 }
 
 fn is_valid_name(name: &str) -> bool {

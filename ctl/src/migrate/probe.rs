@@ -150,7 +150,7 @@ fn describe(server: &Server, response: &InspectSourceResponse) -> String {
         Some(facts) => &facts.product,
     };
     let tls = if server.tls == Tls::Disabled { "not encrypted" } else { "TLS" };
-    format!("{} on {product} at {}, {tls}", server.databases.join(", "), server.address())
+    format!("{} on {product} at {}, {tls}", server.describe_databases(), server.address())
 }
 
 fn outdated_cluster() -> Failure {

@@ -97,6 +97,21 @@ pub(super) fn name_pattern(name: &str) -> String {
     if name.contains('*') { format!("~^{}$", escape(name)) } else { table_pattern(name) }
 }
 
+/// Returns the name from which [`name_pattern`] has built `pattern`, or `None` for any other pattern.
+pub(super) fn name_from_pattern(pattern: &str) -> Option<String> {
+    let mut name = String::new();
+    match pattern.strip_prefix("~^").and_then(|rest| rest.strip_suffix('$')) {
+        Some(escaped) => {
+            let mut chars = escaped.chars();
+            while let Some(c) = chars.next() {
+                name.push(if c == '\\' { chars.next()? } else { c });
+            }
+        }
+        None => name.push_str(pattern),
+    }
+    (name_pattern(&name) == pattern).then_some(name)
+}
+
 fn table_pattern(table: &str) -> String {
     if !table.starts_with('~') && !table.contains(['?', '[']) && literal_prefix(table).is_some() {
         return table.to_owned();
@@ -190,6 +205,16 @@ mod tests {
             ("t*", "t tab*", "~^t([^a].*|a([^b].*|))$"),
         ] {
             assert_eq!(list("d", tables, exclude).unwrap()["do-tables"][0]["tbl-name"], pattern);
+        }
+    }
+
+    #[test]
+    fn only_the_pattern_of_one_name_is_read_back() {
+        for name in ["shop", "a*", "~b", r"c?\$", "店,[1]"] {
+            assert_eq!(name_from_pattern(&name_pattern(name)).as_deref(), Some(name));
+        }
+        for pattern in ["shop*", "~^a.*$", "~shop", "a?"] {
+            assert_eq!(name_from_pattern(pattern), None, "{pattern}");
         }
     }
 

@@ -51,6 +51,8 @@ pub(super) struct Server {
     pub host: String,
     pub port: u16,
     pub databases: Vec<String>,
+    /// The user has asked for all databases. `databases` is empty until the list is resolved.
+    pub has_all_databases: bool,
     pub tls: Tls,
     pub user: String,
     password: Option<Secret>,
@@ -109,6 +111,7 @@ impl Server {
             host,
             port,
             databases: url.databases,
+            has_all_databases: url.has_all_databases,
             tls,
             user,
             password,
@@ -146,6 +149,11 @@ impl Server {
         } else {
             format!("{host}:{port}")
         }
+    }
+
+    /// Names the databases for a message. The resolved list of all databases is printed separately.
+    pub(super) fn describe_databases(&self) -> String {
+        if self.has_all_databases { "all databases".to_owned() } else { self.databases.join(", ") }
     }
 
     /// Returns whether a `stored` connection block has this server's address and user.

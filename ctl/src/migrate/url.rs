@@ -23,6 +23,8 @@ pub(super) struct ServerUrl {
     pub host: String,
     pub port: Option<u16>,
     pub databases: Vec<String>,
+    /// The path is `/*`, and `databases` is empty. A database with the name `*` is written as `%2A`.
+    pub has_all_databases: bool,
     pub options: BTreeMap<&'static str, String>,
     /// The URL as it was written, but without the password.
     pub without_password: String,
@@ -52,6 +54,8 @@ impl ServerUrl {
         let (path, query) = location.split_once('?').unwrap_or((location, ""));
         let (address, databases) = split_path(path);
         let (host, port) = parse_address(address)?;
+        let databases = databases.trim_matches('/');
+        let has_all_databases = databases == "*";
 
         let mut options = parse_options(query)?;
         let is_password = |option: &str| {
@@ -63,7 +67,8 @@ impl ServerUrl {
             password: password.map(decode).transpose()?.or(options.remove("password")).map(Secret::new),
             host,
             port,
-            databases: parse_databases(databases.trim_matches('/'))?,
+            databases: if has_all_databases { Vec::new() } else { parse_databases(databases)? },
+            has_all_databases,
             options,
             without_password: format!("{scheme}://{user}@{path}?{query}").trim_end_matches('?').to_owned(),
         })
@@ -110,6 +115,10 @@ fn parse_address(address: &str) -> Result<(String, Option<u16>), String> {
 }
 
 fn parse_databases(list: &str) -> Result<Vec<String>, String> {
+    if list.split(',').any(|name| name.trim() == "*") {
+        return Err("`*` means all databases, so it must be the only name".into());
+    }
+
     let mut names = Vec::new();
     for name in list.split_terminator(',').map(|name| decode(name.trim())) {
         let name = name?;
@@ -210,6 +219,16 @@ mod tests {
     }
 
     #[test]
+    fn only_an_unencoded_star_means_all_databases() {
+        let all = ServerUrl::parse("mysql://u:p@db/*?ssl-mode=required").unwrap();
+        assert!(all.has_all_databases && all.databases.is_empty());
+        assert!(ServerUrl::parse(&all.without_password).unwrap().has_all_databases);
+
+        let named = ServerUrl::parse("mysql://db/%2A").unwrap();
+        assert!(!named.has_all_databases && named.databases == ["*"]);
+    }
+
+    #[test]
     fn an_empty_password_differs_from_none() {
         let url = ServerUrl::parse("mysql://db").unwrap();
         assert_eq!((url.user, url.password, url.port, url.databases.len()), (None, None, None, 0));
@@ -227,6 +246,7 @@ mod tests {
             ("mysql://u:hunter@::1", "brackets"),
             ("mysql://u:hunter@a,b/d", "host"),
             ("mysql://h/hunter,hunter", "twice"),
+            ("mysql://h/hunter,*", "only name"),
             ("mysql://h?ssl-mod=hunter", "did you mean `ssl-mode`"),
             ("mysql://h?ssl-mode=", "one value"),
         ] {

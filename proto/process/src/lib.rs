@@ -7,6 +7,7 @@ mod log_format;
 mod log_redaction;
 mod manual;
 pub mod metrics;
+pub mod notify;
 mod open_files;
 mod parent;
 #[cfg(target_os = "linux")]

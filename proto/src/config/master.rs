@@ -105,6 +105,10 @@ pub struct MasterFile {
     /// the masters' own addresses. Needed for a reverse proxy or a DNS alias.
     #[arg(long, value_name = "ORIGINS", value_delimiter = ',')]
     pub allowed_origins: Option<Vec<String>>,
+    /// Program that the leader runs with a JSON event when a task stops, loses its worker, differs, is ready or has
+    /// switched, and when a problem has ended. Set it on every master.
+    #[arg(long, value_name = "FILE")]
+    pub notify_program: Option<String>,
     /// Legacy location of `openapi`.
     #[arg(skip)]
     pub experimental: Option<Experimental>,
@@ -210,6 +214,8 @@ pub struct MasterConfig {
     pub gateway: bool,
     /// Additional origins that may make changes, in lower case.
     pub allowed_origins: Vec<String>,
+    /// The program that the leader runs for each notification.
+    pub notify_program: Option<PathBuf>,
     /// File with the cluster's [`KeyRing`](super::KeyRing).
     pub secret_key_path: Option<PathBuf>,
     /// Authenticates members if TLS is not used.
@@ -250,6 +256,7 @@ impl MasterConfig {
             heartbeat_interval: millis(self.heartbeat_interval),
             master_loss_grace: millis(self.master_loss_grace),
             balance_after: millis(self.balance_after),
+            notify_program: self.notify_program.as_ref().map(|program| program.display().to_string()),
             secret_key_path: self.secret_key_path.as_ref().map(|f| f.display().to_string()),
             join_token_path: self.join_token.as_ref().map(|token| token.path.display().to_string()),
             join_token_optional: self.join_token.as_ref().map(|token| token.optional),
@@ -373,6 +380,7 @@ impl MasterFile {
                 Duration::from_secs(600),
             )?,
             balance_after: duration("balance-after", self.balance_after, Duration::from_secs(60))?,
+            notify_program: non_empty(self.notify_program).map(PathBuf::from),
             secret_key_path: non_empty(self.secret_key_path).map(PathBuf::from),
             join_token: JoinTokenConfig::from_keys(self.join_token_path, self.join_token_optional)?,
             tls,

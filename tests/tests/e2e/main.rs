@@ -34,6 +34,7 @@ mod maintenance;
 mod master_latency;
 mod migrate;
 mod monitoring;
+mod notifications;
 mod operations;
 mod operators;
 mod password_change;

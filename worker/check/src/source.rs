@@ -101,7 +101,19 @@ fn server_facts(identity: &ServerInfo) -> ServerFacts {
             && logs_rows(identity),
         gtid: identity.enforces_gtids(),
         case_sensitive: identity.variable("lower_case_table_names") == "0",
+        listing_grant: Some(listing_grant(identity)),
     }
+}
+
+/// Returns the statement with which the account would see every database, or an empty text if it does already.
+fn listing_grant(identity: &ServerInfo) -> String {
+    let grants = &identity.grants;
+    // A partial revoke hides its database from a global SELECT.
+    let reads_all = grants.has_global(&["SELECT"]) && grants.revoked_schemas().next().is_none();
+    if reads_all || grants.has_global(&["SHOW DATABASES"]) {
+        return String::new();
+    }
+    grants.grant_globally(&["SHOW DATABASES"])
 }
 
 fn logs_rows(identity: &ServerInfo) -> bool {

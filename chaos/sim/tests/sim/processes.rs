@@ -110,6 +110,7 @@ impl Master {
             openapi: false,
             gateway: false,
             allowed_origins: Vec::new(),
+            notify_program: None,
             vault: Vault::default(),
             file: String::new(),
         };

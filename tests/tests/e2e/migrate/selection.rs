@@ -1,6 +1,7 @@
-//! `--tables`, `--exclude`, `--objects` and new database names.
+//! `--tables`, `--exclude`, `--objects`, `--all-databases` and new database names.
 
 use anyhow::Result;
+use dm_tests::{DatabaseOptions, Server};
 
 use super::user::{User, url};
 
@@ -9,6 +10,11 @@ async fn invalid_commands_are_rejected_before_anything_changes() -> Result<()> {
     let user = User::new().await?;
     for (paths, flags, reason) in [
         (["", ""], &[][..], "names no database"),
+        (["", ""], &[], "add --all-databases"),
+        (["shop", ""], &["--all-databases"], "although all databases"),
+        (["*", "store"], &[], "although all databases"),
+        (["shop,*", ""], &[], "only name"),
+        (["*", ""], &["--max-bytes-per-second", "fast"], "max-bytes-per-second"),
         (["shop,b", "a"], &[], "one for each database"),
         (["mysql", ""], &[], "system database"),
         (["shop?ssl-mode=VERIFY_CA", ""], &[], "needs `ssl-ca`"),
@@ -32,6 +38,69 @@ async fn invalid_commands_are_rejected_before_anything_changes() -> Result<()> {
         user.dmctl(&[], &["migrate", &source, &alias, "--overwrite", mode])?.expect(2, &["Blocker"]).await?;
     }
     Ok(())
+}
+
+/// Expects a refusal because of hidden databases, and runs the advised grant.
+async fn follow_listing_advice(user: &User) -> Result<()> {
+    let mut run = user.migrate_with(&[], ["*", ""], &["--once"])?;
+    run.expect(2, &["51104", "may not see every database"]).await?;
+    let advice = run.after("As an administrator, run \"")?;
+    user.source.run(&[advice.split('"').next().unwrap_or_default()]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_databases_are_listed_once_and_only_if_none_is_hidden() -> Result<()> {
+    let user = User::between([Server::MariaDb; 2].map(|server| (server, DatabaseOptions::default()))).await?;
+    let create = async |database: &str| {
+        let table = format!("CREATE TABLE {database}.t (id INT PRIMARY KEY) SELECT 1 AS id");
+        user.source.run(&[&format!("CREATE DATABASE {database}"), &table]).await
+    };
+    user.source.run(&["DROP DATABASE IF EXISTS test", "GRANT ALL ON shop.* TO mover"]).await?;
+    create("`b[1]`").await?;
+    create("dm_meta").await?;
+
+    follow_listing_advice(&user).await?;
+    let mut run = user.migrate_with(&[], ["*", ""], &["--dry-run"])?;
+    run.expect(2, &["Source    all databases on", "Databases b[1], shop\n", "GRANT SELECT"]).await?;
+
+    user.grant_everything().await?;
+    let mut run = user.migrate_with(&[], ["", ""], &["--all-databases", "--print-config"])?;
+    run.expect(0, &["name: all-databases", "do-dbs", "shop"]).await?;
+    user.migrate_with(&[], ["*", ""], &["--once"])?
+        .expect(0, &["Databases b[1], shop\n", "all equal"])
+        .await?;
+    user.assert_equal(&["b[1]", "shop"]).await?;
+
+    // The new database sorts first, so it would also change a task name that is taken from the list.
+    create("archive").await?;
+    let mut run = user.migrate_with(&[], ["", ""], &["--all-databases", "--once"])?;
+    let expected = [
+        "Databases b[1], shop\n",
+        "omits 1 database: archive.",
+        "Resumed   task all-databases\n",
+        "all equal",
+    ];
+    run.expect(0, &expected).await?;
+    assert!(user.target.rows("SHOW DATABASES LIKE 'archive'").await?.is_empty());
+
+    let mut run =
+        user.migrate_with(&[], ["archive,b[1],shop", ""], &["--name", "all-databases", "--once"])?;
+    run.expect(0, &["with the changed options", "all equal"]).await?;
+    user.assert_equal(&["archive", "b[1]", "shop"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partial_revoke_hides_no_database_on_mysql_80() -> Result<()> {
+    let user =
+        User::between([Server::MySql80, Server::MariaDb].map(|server| (server, DatabaseOptions::default())))
+            .await?;
+    user.source.run(&["CREATE DATABASE payroll", "GRANT SELECT ON *.* TO mover"]).await?;
+    let dry_run = || user.migrate_with(&[], ["*", ""], &["--dry-run"]);
+    dry_run()?.expect(2, &["Databases payroll, shop\n"]).await?;
+
+    user.source.run(&["SET GLOBAL partial_revokes = ON", "REVOKE SELECT ON payroll.* FROM mover"]).await?;
+    follow_listing_advice(&user).await?;
+    dry_run()?.expect(2, &["Databases payroll, shop\n"]).await.map(drop)
 }
 
 mod extended {
