@@ -142,7 +142,7 @@ fn needed_servers(command: Option<&Command>) -> Option<Servers> {
     match command? {
         QueryStatus(_) | Top(_) | Doctor | ListMember(_) | Cluster(_) => None,
         Cutover(args) if args.status => Some(Servers::Master),
-        Audit(_) | Config(_) | GetConfig(_) => Some(Servers::Master),
+        Audit(_) | Config(_) | GetConfig(_) | Command::Report(_) => Some(Servers::Master),
         _ => Some(Servers::MasterAndWorker),
     }
 }

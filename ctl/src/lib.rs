@@ -25,6 +25,7 @@ mod passwords;
 mod private_cluster;
 pub mod profile;
 mod query_log;
+mod report;
 mod retry;
 mod shell_words;
 mod table;

@@ -57,6 +57,7 @@ pub mod masking;
 pub mod metadata;
 mod public_key;
 pub mod status;
+pub mod tables;
 pub mod validation_status;
 
 /// prost does not derive `Eq` for a message with a repeated message field.

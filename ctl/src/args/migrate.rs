@@ -92,6 +92,8 @@ pub struct MigrateArgs {
     pub limits: LoadLimitArgs,
     #[command(flatten)]
     pub switch: SwitchArgs,
+    #[command(flatten)]
+    pub report: super::SavedReportArgs,
 }
 
 /// The flags of `migrate` that select tables and other objects.

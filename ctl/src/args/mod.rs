@@ -9,6 +9,7 @@ mod legacy;
 mod migrate;
 mod password;
 mod relay;
+mod report;
 mod validation;
 
 use std::io::IsTerminal;
@@ -26,6 +27,7 @@ pub use legacy::*;
 pub use migrate::*;
 pub use password::*;
 pub use relay::*;
+pub use report::*;
 pub use validation::*;
 
 /// Global long flags that DM's dmctl also accepts with a single dash.
@@ -182,6 +184,8 @@ pub enum Command {
     CheckQueries(CheckQueriesArgs),
     /// Move the application's writes from the sources of a task to its target, or back
     Cutover(CutoverArgs),
+    /// Write the record of a migration to an HTML or Markdown file: tables, warnings, switches and clean-up
+    Report(ReportArgs),
     /// Compare changed rows between source and target while a task replicates
     #[command(arg_required_else_help = true)]
     Validation(ValidationArgs),

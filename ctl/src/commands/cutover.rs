@@ -10,7 +10,7 @@ use crate::cutover::{
 use crate::failure::Failure;
 use crate::files::resolve_task_name;
 use crate::output::{with_interrupt_notice, write_stdout};
-use crate::private_cluster::{DataDir, RESTORE_SETTINGS, migration_identity};
+use crate::private_cluster::restoring_statements;
 use crate::terminal::{Line, Progress, Screen, Tone};
 use crate::view::cutover as view;
 use dm_proto::cutover::CLEANUP_CHECK;
@@ -303,23 +303,10 @@ impl CutoverCommand<'_> {
         self.client.finish(force, &args.allow).await?;
         let cutover = self.wait_for(current.id, CutoverStage::CutoverFinished).await?;
 
-        let settings =
-            self.changed_settings(current).unwrap_or_else(|error| vec![format!("-- {}", error.message)]);
+        let addresses = Vec::from_iter(current.servers.iter().map(|server| server.address.as_str()));
+        let settings = restoring_statements(self.context.data_dir.as_deref(), &self.task, &addresses);
         self.printer.print(&view::render_cleanup(&cleanup, &settings, &self.printer.screen));
         Ok(cutover)
-    }
-
-    /// Returns the statements that undo the settings for which `dmctl migrate` has asked on this machine.
-    fn changed_settings(&self, cutover: &Cutover) -> Result<Vec<String>, Error> {
-        let directory = match (&self.context.data_dir, cutover.servers.as_slice()) {
-            (Some(path), _) => Some(DataDir::new(path)?),
-            // Without a home directory, nothing can have been recorded.
-            (None, [source, target]) => {
-                DataDir::default_for(&migration_identity(&self.task, &source.address, &target.address)).ok()
-            }
-            (None, _) => None,
-        };
-        directory.map_or(Ok(Vec::new()), |directory| directory.saved_lines(RESTORE_SETTINGS))
     }
 
     /// Asks a question about the cutover in the state `shown`. Another client, such as the web page, can change that state

@@ -18,6 +18,7 @@ mod locks;
 mod member;
 mod overview;
 mod relay;
+mod report;
 mod secret;
 mod snapshot;
 mod source;
@@ -42,6 +43,7 @@ use std::io::Write as _;
 use crate::args::{BinlogCommand, ClusterCommand, Command, LockCommand, OutputFormat};
 use crate::context::{Context, shows_progress};
 use crate::failure::Failure;
+use crate::files::resolve_task_name;
 use crate::terminal::{Progress, escape_controls_in_json};
 use crate::{cluster_files, go_json, manual, table};
 use serde_json::{Value, json};
@@ -75,6 +77,7 @@ fn progress_message(command: &Command) -> Option<&'static str> {
         Command::StopTask(_) | Command::PauseTask(_) => "waiting until the workers have stopped writing",
         Command::ResumeTask(_) => "waiting until the task runs",
         Command::TransferSource(_) => "moving the source",
+        Command::Report(_) => "collecting the report",
         Command::Doctor => "checking the cluster, sources and targets",
         _ => "waiting for the cluster",
     })
@@ -89,6 +92,7 @@ fn ignores_sources(command: &Command) -> bool {
             command,
             Command::CheckTask(_)
                 | Command::CheckQueries(_)
+                | Command::Report(_)
                 | Command::Config(_)
                 | Command::Cluster(_)
                 | Command::Snapshot(_)
@@ -125,7 +129,13 @@ async fn dispatch_command(
         Command::Top(args) => return top::run_top(context, args, sources).await,
         Command::Diff(args) => return diff::run_diff(context, args, sources).await,
         Command::CheckQueries(args) => return check_queries::run_check_queries(context, args).await,
+        Command::Cutover(args) if args.finish => {
+            let task = resolve_task_name(args.task.clone());
+            let stdout = cutover::run_cutover(context, args, sources).await.output?;
+            return Ok(stdout + &Box::pin(report::offer_after_finish(context, &task)).await);
+        }
         Command::Cutover(args) => return cutover::run_cutover(context, args, sources).await.output,
+        Command::Report(args) => return report::run_report(context, args).await,
         Command::Binlog(args) if matches!(args.verb, BinlogCommand::Show { .. }) => {
             return binlog::run_binlog(context, args, sources).await;
         }

@@ -2,7 +2,7 @@
 
 /// The commands by topic. A command that is missing here is listed under "Other".
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
-    ("Migrate a database", &["migrate", "diff", "check-queries", "cutover"]),
+    ("Migrate a database", &["migrate", "diff", "check-queries", "cutover", "report"]),
     ("Monitor", &["query-status", "top", "doctor", "validation", "audit"]),
     (
         "Manage sources and tasks",
@@ -103,6 +103,7 @@ pub(super) const EXAMPLES: &[&str] = &[
     "check-queries shop --queries slow.log --compare-results",
     "cutover shop --dry-run",
     "cutover shop --reverse --admin dba",
+    "report shop --file shop.md",
     "query-status --output table",
     "query-status shop --watch=5",
     "top shop",

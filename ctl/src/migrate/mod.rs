@@ -17,6 +17,7 @@ mod option_file;
 mod phases;
 mod plan;
 mod probe;
+mod report;
 mod script;
 mod selection;
 mod server;
@@ -165,7 +166,11 @@ async fn run_on_cluster(
         .map(|notifications| notifications.watcher(&migration.context, migration.has_verified.clone()));
     let outcome = match cluster {
         Some(cluster) => run_privately(&mut migration, cluster, watcher).await,
-        None => watched(watcher, Box::pin(run_until_signal(&mut migration))).await,
+        None => {
+            let outcome = watched(watcher, Box::pin(run_until_signal(&mut migration))).await;
+            migration.save_report().await;
+            outcome
+        }
     };
 
     if migration.context.wording == Wording::FlagsWithoutCluster
@@ -246,6 +251,7 @@ async fn run_privately(
             let advice = "Run the same command again now. It completes or undoes the switch.";
             Code::MigrationStopped.error(message).with_cause(failure.text()).with_workaround(advice)
         })?;
+        migration.save_report().await;
         outcome
     };
 

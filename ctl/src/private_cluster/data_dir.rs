@@ -212,6 +212,23 @@ pub(super) fn io_error(path: &Path, cause: &std::io::Error) -> Error {
     error.with_workaround("Check the permissions and the free space, or specify another --data-dir.")
 }
 
+/// Returns the statements that undo the settings for which `dmctl migrate` has asked on this machine. `addresses` are those
+/// of the task's sources and of its target. A file that cannot be read yields a comment with the reason.
+pub(crate) fn restoring_statements(data_dir: Option<&Path>, task: &str, addresses: &[&str]) -> Vec<String> {
+    let directory = match (data_dir, addresses) {
+        (Some(path), _) => DataDir::new(path),
+        (None, [source, target]) => match DataDir::default_for(&migration_identity(task, source, target)) {
+            Ok(directory) => Ok(directory),
+            // Without a home directory, nothing can have been recorded.
+            Err(_) => return Vec::new(),
+        },
+        (None, _) => return Vec::new(),
+    };
+
+    let saved = directory.and_then(|directory| directory.saved_lines(RESTORE_SETTINGS));
+    saved.unwrap_or_else(|error| vec![format!("-- {}", error.message)])
+}
+
 /// Returns a text that distinguishes a migration from others by its task and its addresses, and is valid as a file
 /// name.
 pub(crate) fn migration_identity(task: &str, source: &str, target: &str) -> String {

@@ -5,7 +5,7 @@ mod data_dir;
 mod process;
 
 pub(crate) use credentials::Credentials;
-pub(crate) use data_dir::{DataDir, RESTORE_SETTINGS, migration_identity, short_hash};
+pub(crate) use data_dir::{DataDir, RESTORE_SETTINGS, migration_identity, restoring_statements, short_hash};
 
 use crate::client::CallOptions;
 use crate::failure::Failure;

@@ -283,6 +283,14 @@ master! {
             Ok(Response::new(pb::UnlockDdlLockResponse { result: true, msg: String::new() }))
         }
 
+        async fn get_report(
+            &self,
+            request: Request<pb::GetReportRequest>,
+        ) -> Result<Response<pb::GetReportResponse>, Status> {
+            self.record(format!("report {}", request.into_inner().task)).await?;
+            Ok(Response::new(pb::GetReportResponse { result: true, report: Some(Default::default()), ..Default::default() }))
+        }
+
         async fn show_audit(
             &self,
             request: Request<pb::ShowAuditRequest>,
@@ -427,6 +435,7 @@ master! {
     }
     get_overview(pb::GetOverviewRequest) -> pb::GetOverviewResponse;
     get_repaired_rows(pb::GetRepairedRowsRequest) -> pb::GetRepairedRowsResponse;
+    list_tables(pb::ListTablesRequest) -> pb::ListTablesResponse;
     get_history(pb::GetHistoryRequest) -> pb::GetHistoryResponse;
     inspect_source(pb::InspectSourceRequest) -> pb::InspectSourceResponse;
     get_failed_transactions(pb::GetFailedTransactionsRequest) -> pb::GetFailedTransactionsResponse;

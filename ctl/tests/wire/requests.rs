@@ -57,6 +57,7 @@ async fn requests_carry_the_arguments() {
         ),
         (&["unlock-ddl-lock", "id", "-o", "b", "-f"], "unlock id SkipLock owner=b force=true [] ."),
         (&["audit"], "audit 50"),
+        (&["report", &task, "--file", "-"], "report task1"),
         (&["audit", "--limit", "3"], "audit 3"),
         (&["operate-leader", "evict"], "EvictLeaderOp"),
         (&["operate-leader", "cancel-evict"], "CancelEvictLeaderOp"),

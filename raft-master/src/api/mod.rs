@@ -16,6 +16,7 @@ mod forward;
 mod locks;
 mod passwords;
 mod quorum_loss;
+mod report;
 mod roles;
 mod service;
 mod sources;

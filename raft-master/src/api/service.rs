@@ -18,9 +18,10 @@ use super::{
     doctor::diagnose,
     forward::{CALL_TIMEOUT, Forwarder, ServiceResponse},
     passwords::change_password,
+    report,
     roles::{self, authorize},
     sources::{inspect_source, operate_source, relay, transfer_source},
-    status::{overview, query_status},
+    status::{list_tables, overview, query_status},
     tasks::{check_task, inspect_task, limit_load, operate_task, reload, start_task, update_task},
     validation::commands as validation,
 };
@@ -119,6 +120,7 @@ rpcs! {
         show_audit(ShowAuditRequest) -> ShowAuditResponse, viewer("audit"), audit::handle;
         get_overview(GetOverviewRequest) -> GetOverviewResponse, viewer("query-status"), overview::get_overview, else super::quorum_loss::to_overview;
         get_history(GetHistoryRequest) -> GetHistoryResponse, viewer("top"), overview::get_history;
+        list_tables(ListTablesRequest) -> ListTablesResponse, viewer("listing tables"), list_tables::handle;
         get_diff(GetDiffRequest) -> GetDiffResponse, diff_result("diff --status"), diff::get;
         get_cutover(GetCutoverRequest) -> GetCutoverResponse, viewer("cutover --status"), cutover::get;
 
@@ -128,6 +130,7 @@ rpcs! {
         inspect_source(InspectSourceRequest) -> InspectSourceResponse, source_inspection("checking a source"), inspect_source::handle;
         get_failed_transactions(GetFailedTransactionsRequest) -> GetFailedTransactionsResponse, operator("binlog show"), failed_transactions::handle;
         diagnose(DiagnoseRequest) -> DiagnoseResponse, operator("doctor"), diagnose::handle;
+        get_report(GetReportRequest) -> GetReportResponse, operator("report"), report::get;
         list_access(ListAccessRequest) -> ListAccessResponse, operator("cluster list-access"), list_access::handle;
         operate_task(OperateTaskRequest) -> OperateTaskResponse, operator("stop-task, pause-task, resume-task"), operate_task::handle;
         update_task(UpdateTaskRequest) -> UpdateTaskResponse, operator("update-task"), update_task::handle;

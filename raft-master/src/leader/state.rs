@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Instant};
 use dm_consensus::RecentRejections;
 use dm_proto::{
     error::Error,
-    pb::{CutoverMarks, CutoverOptions},
+    pb::{CutoverMarks, CutoverOptions, ReportedChecks, TaskReport},
     worker::Authority,
 };
 use dm_state::State;
@@ -65,6 +65,10 @@ pub struct LeaderState {
     pub proposed_switches: Mutex<BTreeMap<String, CutoverOptions>>,
     /// The last marks of each cutover that the servers have not confirmed, with the time at which they were read.
     pub cutover_marks: Mutex<BTreeMap<String, (CutoverMarks, Instant)>>,
+    /// What `dmctl report` could not read again, by task.
+    pub report_drafts: Mutex<BTreeMap<String, TaskReport>>,
+    /// The latest checklists with their task and options, oldest first, for the report of the switch that follows.
+    pub recent_checklists: Mutex<Vec<((String, CutoverOptions), ReportedChecks)>>,
     /// The shares of the background verification, by worker.
     pub verification_shares: Mutex<BTreeMap<String, Arc<WorkerShares>>>,
     /// Cancelled when this master stops leading.
@@ -101,6 +105,8 @@ impl LeaderState {
             config_summaries: ConfigSummaries::default(),
             proposed_switches: Mutex::default(),
             cutover_marks: Mutex::default(),
+            report_drafts: Mutex::default(),
+            recent_checklists: Mutex::default(),
             verification_shares: Mutex::default(),
             cancel: CancellationToken::new(),
         }

@@ -409,6 +409,13 @@ impl WorkerSession for Service {
         Ok(Response::new(script.diff.details(diff.ok_or_else(|| Status::not_found("diff"))?, &request)))
     }
 
+    async fn subtask_tables(
+        &self,
+        _: Request<dm_proto::worker::SubtaskTablesRequest>,
+    ) -> Result<Response<dm_proto::worker::SubtaskTablesResponse>, Status> {
+        Err(Status::unimplemented("subtask_tables"))
+    }
+
     async fn purge_relay(&self, _: Request<PurgeRelayOrder>) -> Result<Response<PurgeRelayAnswer>, Status> {
         Ok(Response::new(PurgeRelayAnswer { files: 1, ..Default::default() }))
     }

@@ -13,6 +13,7 @@ pub mod rules;
 pub mod simulation;
 pub mod status;
 pub mod stream;
+pub mod table_list;
 pub mod tables;
 pub mod target_server;
 #[cfg(feature = "test-switches")]

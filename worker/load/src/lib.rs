@@ -68,7 +68,7 @@ pub use self::{
     ledger::compact_finished_load,
     prepare::has_unfinished_load,
     reload::Reload,
-    start_location::report_finished_load,
+    start_location::{record_copied_rows, report_finished_load},
 };
 
 /// The pure parts of the rounds, which the simulation drives.

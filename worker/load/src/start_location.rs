@@ -68,6 +68,21 @@ fn has_key(table: &ManifestTable) -> bool {
         .is_ok_and(|model| model.identity_key().is_some())
 }
 
+/// Records the rows that a finished load has copied into each target table. The chunk records are the only place
+/// where these counts survive a restart of the worker.
+pub fn record_copied_rows(context: &SubtaskContext, resume: &ResumeState) {
+    let Some(state) = resume.load.as_ref().filter(|state| state.finished) else { return };
+    // The manifest of a load from dump files has another format, and its counts stay unknown.
+    let Ok(manifest) = LoadManifest::parse(&state.manifest) else { return };
+
+    let mut rows: BTreeMap<_, u64> = BTreeMap::new();
+    for table in manifest.tables.iter().filter(|table| !table.dropped) {
+        let copied: u64 = table.own_chunks(&state.chunks).iter().map(|chunk| chunk.rows).sum();
+        *rows.entry(table.target()).or_default() += copied;
+    }
+    context.status.table_list.add_copied_rows(rows);
+}
+
 /// Reports a load that an earlier attempt or another worker has finished.
 pub fn report_finished_load(context: &SubtaskContext, resume: &ResumeState) -> Result<(), Failure> {
     let (Some(state), Some(checkpoint)) = (&resume.load, &resume.checkpoint) else { return Ok(()) };

@@ -5,11 +5,11 @@ use dm_dial::{lockout::as_command, without_replacements};
 use dm_proto::worker::{
     AssignedCutover, CheckCutoverResponse, CheckRequest, CheckResponse, DefinitionRequest,
     DefinitionResponse, DiffDetailsRequest, DiffDetailsResponse, Down, ExamineRequest, ExamineResponse,
-    Hello, Pong, PurgeRelayAnswer, PurgeRelayOrder, Question, TablesRequest, TablesResponse, Up, down, up,
-    worker_session_server::WorkerSession,
+    Hello, Pong, PurgeRelayAnswer, PurgeRelayOrder, Question, SubtaskTablesRequest, SubtaskTablesResponse,
+    TablesRequest, TablesResponse, Up, down, up, worker_session_server::WorkerSession,
 };
 use dm_proto::{SessionConfigCache, error::Code};
-use dm_worker_core::{context::Process, status::DefinitionCall};
+use dm_worker_core::{context::Process, status::DefinitionCall, table_list::list_subtask_tables};
 use dm_worker_cutover::check_cutover;
 use dm_worker_db::failure::Failure;
 use dm_worker_diff::diff_details;
@@ -135,6 +135,13 @@ impl WorkerSession for SessionService {
             ..DiffDetailsResponse::default()
         };
         Ok(Response::new(diff_details(&self.process, request.get_ref()).await.unwrap_or_else(failed)))
+    }
+
+    async fn subtask_tables(
+        &self,
+        request: Request<SubtaskTablesRequest>,
+    ) -> Result<Response<SubtaskTablesResponse>, Status> {
+        Ok(Response::new(list_subtask_tables(&self.process, request.get_ref())))
     }
 
     async fn purge_relay(

@@ -15,7 +15,7 @@ use dm_worker_core::{
     context::{ApplyGate, Process, RetryHints, SubtaskContext, target_address},
     desired::DesiredSubtask,
     guards::roles::ensure_target_not_demoted,
-    status::{HostNames, SubtaskStatus},
+    status::{HostNames, SubtaskStatus, TableOrigin},
     target_server::target_failure,
     unit::{Unit, UnitEnd},
     verification,
@@ -240,6 +240,12 @@ impl Attempt {
         let identity = self.read_source_identity(&source).await?;
         ensure_target_not_demoted(&subtask, &self.status).await?;
         let profile = self.target_profile(&subtask).await?;
+
+        self.status.table_list.set_origin(TableOrigin {
+            subtask: Arc::clone(&subtask),
+            source_version: identity.version.clone(),
+            target_version: profile.version.clone(),
+        });
 
         let (cluster_id, former_clusters) = self.process.clusters();
         Ok(SubtaskContext {

@@ -54,6 +54,7 @@ impl Migrate {
             "migrate",
             &url(source.port()),
             &url(target_port),
+            "--no-report",
         ]);
         Ok(Self { process: program.args(flags).env("HOME", cluster.dir()).output_to(&log).start()?, log })
     }

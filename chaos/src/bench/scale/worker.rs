@@ -271,6 +271,13 @@ impl WorkerSession for Service {
         Err(Status::unimplemented("this worker runs no diffs"))
     }
 
+    async fn subtask_tables(
+        &self,
+        _: Request<dm_proto::worker::SubtaskTablesRequest>,
+    ) -> Result<Response<dm_proto::worker::SubtaskTablesResponse>, Status> {
+        Err(Status::unimplemented("this worker has no tables"))
+    }
+
     async fn purge_relay(&self, _: Request<PurgeRelayOrder>) -> Result<Response<PurgeRelayAnswer>, Status> {
         Err(Status::unimplemented("purge_relay"))
     }

@@ -91,5 +91,7 @@ pub(crate) async fn pre_check_on(
         items.extend(check_shards(subtask, &shards));
         items.extend(check_counters(subtask, &counters));
     }
-    Ok(shared_rules::merge_rule_warnings(items))
+    let items = shared_rules::merge_rule_warnings(items);
+    crate::api::report::remember_pre_check(ctx, name, &items);
+    Ok(items)
 }

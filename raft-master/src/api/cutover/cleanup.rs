@@ -10,10 +10,10 @@ use dm_schema::{TableName, quote_string};
 use dm_state::Cutover;
 
 use super::workers::request_check;
-use crate::context::LeaderContext;
+use crate::{api::report::remember_cleanup, context::LeaderContext};
 
 /// Returns the lines "cleanup". A `forced` end must work without a worker and without a database.
-pub(super) async fn check_finish(
+pub(crate) async fn check_finish(
     ctx: &LeaderContext,
     task: &str,
     forced: bool,
@@ -28,6 +28,9 @@ pub(super) async fn check_finish(
     };
     // A worker of an earlier version responds with the whole checklist, so the other lines are removed.
     checks.retain(|check| check.name == CLEANUP_CHECK);
+    if !checks.is_empty() {
+        remember_cleanup(ctx, task, &checks);
+    }
     Ok(OperateCutoverResponse { result: true, checks, ..Default::default() })
 }
 

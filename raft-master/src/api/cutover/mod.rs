@@ -7,6 +7,7 @@ mod marks;
 mod operate;
 mod workers;
 
+pub(super) use cleanup::check_finish;
 pub(super) use get::get;
 pub(crate) use marks::unconfirmed_marks;
 pub(super) use operate::operate;

@@ -16,7 +16,7 @@ use super::{
     workers::{check_databases, check_queries, check_workers},
 };
 use crate::{
-    api::locks::lock_task,
+    api::{locks::lock_task, report},
     audit::{caller_display_name, switch_command},
     context::LeaderContext,
     handler_error::HandlerError,
@@ -70,6 +70,7 @@ pub(crate) async fn operate(
             if !request.force && !options.allows(Risk::ForeignWrites) {
                 ctx.state(|state| check_no_foreign_writes(state, &task))?;
             }
+            Box::pin(report::save_before_finish(&ctx, &task, request.force)).await;
             Body::FinishCutover(FinishCutover { task, force: request.force })
         }
     };
@@ -151,6 +152,7 @@ async fn run_checklist(
         response.checks.extend(checked.checks);
         response.servers = checked.servers;
         response.plan_digest = checked.plan_digest;
+        report::remember_checklist(ctx, task, &proposed.status.options.unwrap_or_default(), &response.checks);
     }
     Ok(response)
 }
@@ -213,6 +215,7 @@ async fn start(
         return Ok(OperateCutoverResponse { result: false, msg: error.to_string(), ..checked });
     }
 
+    Box::pin(report::save_before_switch(ctx, task, &checked.options.clone().unwrap_or_default())).await;
     let digest = if seen_digest.is_empty() { &checked.plan_digest } else { seen_digest };
     let started = commit(ctx, task, command(digest)).await?;
     Ok(OperateCutoverResponse { checks: checked.checks, servers: checked.servers, ..started })

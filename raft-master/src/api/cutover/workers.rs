@@ -14,6 +14,7 @@ use dm_state::{CUTOVERS_SINCE, Cutover};
 use crate::{
     api::{
         forward::MAX_MESSAGE_BYTES,
+        report::remember_switch_preview,
         workers::{
             check::{wait_for_check, worker_client},
             owner::wait_for_owner,
@@ -140,7 +141,10 @@ pub(crate) async fn preview_switch(
 
     let worker = sources.first().map_or("", |source| &source.worker);
     let cause = match send_check(ctx, worker, request).await {
-        Ok(response) if response.checks.is_empty() => return response.items,
+        Ok(response) if response.checks.is_empty() => {
+            remember_switch_preview(ctx, task, &response.items);
+            return response.items;
+        }
         Ok(_) => "the worker runs an earlier version".to_owned(),
         Err(error) => error.message.clone(),
     };

@@ -15,6 +15,7 @@ mod lifecycle;
 mod managed_services;
 mod refusals;
 mod rehearsal;
+mod report;
 mod selection;
 mod switch;
 mod transform;

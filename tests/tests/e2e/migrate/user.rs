@@ -138,8 +138,14 @@ impl User {
     /// Starts any program in the way of [`Self::dmctl`].
     pub(crate) fn start_program(&self, prefix: &[&str], path: &Path, args: &[&str]) -> Result<Run> {
         let log = self.home.path().join(format!("output-{}", self.commands.replace(self.commands.get() + 1)));
-        let program =
-            Program::new("env").args(["-i", "PATH=/usr/bin:/bin", &format!("HOME={}", self.path(""))]);
+        // `dmctl migrate` saves its report in the current directory.
+        let program = Program::new("env").args([
+            "-i",
+            "-C",
+            &self.path(""),
+            "PATH=/usr/bin:/bin",
+            &format!("HOME={}", self.path("")),
+        ]);
         let process = program.args(prefix).arg(path).args(args).output_to(&log).start()?;
         Ok(Run { process, log, words: prefix.iter().chain(args).map(ToString::to_string).collect() })
     }

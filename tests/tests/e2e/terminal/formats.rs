@@ -42,6 +42,7 @@ const WHILE_RUNNING: &[&str] = &[
     "!cutover shop --dry-run",
     "cutover shop --status",
     "check-queries shop",
+    "report shop --file DIR/report.html --overwrite",
     "config task shop",
     "config source s1",
     "config master m1",

@@ -45,7 +45,9 @@ async fn terminal_migrate_asks_shows_progress_and_stops_on_ctrl_c() -> Result<()
     let (text, code) = terminal.wait_for_exit().await?;
     find_line(&text, &["Verified", "100,000 rows", "all equal"])?;
     ensure!(code == 0 && !text.contains('░'), "{code}: {text}");
-    for line in text.lines().filter(|line| !line.contains("export DM_DATA_DIR")) {
+    for line in
+        text.lines().filter(|line| !line.contains("export DM_DATA_DIR") && !line.starts_with("Report "))
+    {
         ensure!(line.chars().count() <= 80 && !line.contains(server.password()), "{line}");
     }
     Ok(())

@@ -26,7 +26,22 @@ impl Terminal {
         let path = format!("PATH={}:/usr/bin:/bin", dm_tests::bin_dir()?.display());
         let (masters, columns, rows) =
             (format!("DM_MASTER_ADDR={masters}"), columns.to_string(), rows.to_string());
-        let session = ["new-session", "-d", "-x", &columns, "-y", &rows, "env", "-i", &path, &masters];
+        // `dmctl migrate` saves its report in the current directory.
+        let directory = terminal.scratch.path().to_string_lossy().into_owned();
+        let session = [
+            "new-session",
+            "-d",
+            "-c",
+            &directory,
+            "-x",
+            &columns,
+            "-y",
+            &rows,
+            "env",
+            "-i",
+            &path,
+            &masters,
+        ];
         let shell = ["TERM=screen", "LANG=C.UTF-8", "PS1=> ", "HISTFILE=", "bash", "--norc", "--noprofile"];
         let words = [&session[..], &shell].concat();
         wait_until_value(WAIT_TIMEOUT, "tmux", || async { terminal.tmux(&words).await.map(Some) }).await?;

@@ -5,6 +5,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    time::SystemTime,
 };
 
 use dm_binlog::RowsKind;
@@ -23,6 +24,16 @@ pub(super) struct TableSeries {
     /// Task, source and worker.
     labels: [String; 3],
     by_source: Mutex<HashMap<TableName, TableCounts>>,
+    created_at_ms: u64,
+}
+
+/// The row changes that this worker has applied for one subtask.
+#[derive(Default)]
+pub(crate) struct AppliedChanges {
+    /// The Unix time at which the counts began, or 0 if the subtask has not replicated on this worker.
+    pub since_ms: u64,
+    /// The inserts, updates and deletes.
+    pub by_target: HashMap<TableName, [u64; KINDS.len()]>,
 }
 
 /// The counters to which one source table adds its rows. The shards of a merged table share their series.
@@ -41,7 +52,22 @@ struct Count {
 
 impl TableSeries {
     pub(super) fn new(families: [IntCounterVec; 2], labels: [&str; 3]) -> Self {
-        Self { families, labels: labels.map(str::to_owned), by_source: Mutex::default() }
+        let created_at_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        Self { families, labels: labels.map(str::to_owned), by_source: Mutex::default(), created_at_ms }
+    }
+
+    pub(super) fn applied_changes(&self) -> AppliedChanges {
+        let mut changes = AppliedChanges { since_ms: self.created_at_ms, ..AppliedChanges::default() };
+        for TableCounts { target, by_kind } in self.by_source.lock().values() {
+            let totals = changes.by_target.entry(target.clone()).or_default();
+            for (total, count) in totals.iter_mut().zip(by_kind) {
+                // The shards of a merged table share their series, so a sum would count their rows repeatedly.
+                if let Some(count) = count {
+                    *total = count.applied.get();
+                }
+            }
+        }
+        changes
     }
 
     /// Forgets the source tables for which `exists` returns false, and removes the series of each target table that has

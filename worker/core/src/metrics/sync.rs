@@ -9,7 +9,10 @@ use prometheus::{
     exponential_buckets, linear_buckets,
 };
 
-use super::{RowMetrics, rows::TableSeries};
+use super::{
+    RowMetrics,
+    rows::{AppliedChanges, TableSeries},
+};
 use crate::status::SyncStats;
 
 /// The sync metric families. [`SyncMetrics::for_subtask`] returns the series of one subtask.
@@ -217,6 +220,12 @@ impl SyncMetrics {
             Arc::new(TableSeries::new(families, [task, source, &self.worker]))
         };
         Arc::clone(self.table_series.lock().entry([task, source].map(str::to_owned)).or_insert_with(create))
+    }
+
+    /// Returns the row changes that this worker has applied for a subtask.
+    pub(crate) fn applied_changes(&self, task: &str, source: &str) -> AppliedChanges {
+        let series = self.table_series.lock().get(&[task, source].map(str::to_owned)).cloned();
+        series.map(|series| series.applied_changes()).unwrap_or_default()
     }
 
     /// Removes the row counters of a subtask's target tables, unless `exists` returns true for one of their source tables.

@@ -16,6 +16,7 @@ mod slow_tables;
 mod stall;
 mod subtask;
 mod sync;
+mod table_list;
 mod unsynced;
 mod verification;
 
@@ -33,6 +34,8 @@ pub use replica_lag::ReplicaLag;
 pub use stall::{STALL_TIME, StallStatus, StreamWait};
 pub use subtask::SubtaskStatus;
 pub use sync::SyncStats;
+pub(crate) use table_list::TableListInputs;
+pub use table_list::TableOrigin;
 pub use unsynced::{BinlogGoal, Unsynced};
 pub use verification::BackgroundState;
-pub(crate) use verification::VerificationState;
+pub(crate) use verification::{VerificationState, describe_difference};

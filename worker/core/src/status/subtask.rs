@@ -9,7 +9,9 @@ use dm_proto::{
     UnitKind,
     error::{Error, Scope},
     pb::LockWait,
-    worker::{LoadProgress, MetaStage, ProcessError, ShardReport, Stage, StopPoint, ValidationReport},
+    worker::{
+        LoadProgress, MetaStage, ProcessError, ShardReport, Stage, StopPoint, TableProgress, ValidationReport,
+    },
 };
 use dm_target::TargetActivity;
 use dm_worker_db::failure::{Failure, RetryPolicy};
@@ -83,6 +85,7 @@ pub struct SubtaskStatus {
     host_names: Mutex<Option<HostNames>>,
     pub verification: VerificationState,
     pub lookalikes: Lookalikes,
+    pub table_list: super::TableListInputs,
 }
 
 impl SubtaskStatus {
@@ -102,6 +105,7 @@ impl SubtaskStatus {
             host_names: Mutex::default(),
             verification: VerificationState::default(),
             lookalikes: Lookalikes::default(),
+            table_list: super::TableListInputs::default(),
         }
     }
 
@@ -303,6 +307,11 @@ impl SubtaskStatus {
     pub fn set_load(&self, progress: LoadProgress) {
         // No notification is needed, because sessions report frequently during a load.
         self.lock().load = Some(progress);
+    }
+
+    /// Returns the progress of each source table in the running or the last load.
+    pub(crate) fn loaded_tables(&self) -> Vec<TableProgress> {
+        self.lock().load.as_ref().map(|load| load.tables.clone()).unwrap_or_default()
     }
 
     pub fn has_load_progress(&self) -> bool {

@@ -11,7 +11,7 @@ use dm_worker_core::{
     verification,
 };
 use dm_worker_db::failure::Failure;
-use dm_worker_load::has_unfinished_load;
+use dm_worker_load::{has_unfinished_load, record_copied_rows};
 use tracing::warn;
 
 use super::Attempt;
@@ -96,6 +96,7 @@ impl Attempt {
         if let Some(checkpoint) = &resume.checkpoint {
             self.status.set_needed_binlog(NeededBinlog::after(&resume.executed, &checkpoint.source_identity));
             restore_lookalikes(context, checkpoint);
+            record_copied_rows(context, &resume);
             self.set_loaded(context, !has_unfinished_load(&resume));
             verification::start_reporting(context);
         }

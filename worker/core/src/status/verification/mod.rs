@@ -8,6 +8,7 @@ use tokio::{sync::Notify, task::AbortHandle};
 
 pub use self::background::BackgroundState;
 use self::summary::Summary;
+pub(crate) use self::summary::describe_difference;
 
 #[derive(Default)]
 struct SummarisedLedger {

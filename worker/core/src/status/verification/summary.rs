@@ -109,7 +109,7 @@ fn list(groups: &[(&str, &Tables<'_>)]) -> Vec<UnverifiedTable> {
 }
 
 /// Describes a difference that `dmctl diff --status` does not show.
-fn describe_difference(ledger: &Ledger, table: &TableName) -> String {
+pub(crate) fn describe_difference(ledger: &Ledger, table: &TableName) -> String {
     match (ledger.suspicion(table), ledger.background_difference(table)) {
         (Some(abandoned), _) => abandoned.reason.clone(),
         (None, Some(difference)) => difference.to_string(),
