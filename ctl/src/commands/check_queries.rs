@@ -26,8 +26,13 @@ pub(super) async fn run_check_queries(context: &Context, args: CheckQueriesArgs)
         timeout_ms: args.timeout.as_millis() as u64,
     };
 
-    let checks = CutoverClient::new(context, resolve_task_name(args.task)).check_queries(request).await?;
+    let mut checks = CutoverClient::new(context, resolve_task_name(args.task)).check_queries(request).await?;
     let has_passed = checks.iter().all(|check| check.state() == CutoverCheckState::CutoverCheckPassed);
+
+    // The notes name what was not tried. The user must not overlook them, but they are no problem of a statement.
+    for note in checks.iter_mut().filter(|check| check.is_consequence && !check.is_blocker()) {
+        note.set_state(CutoverCheckState::CutoverCheckWarning);
+    }
 
     let text = if context.output_or_auto().is_table() {
         let screen = Screen::detect();

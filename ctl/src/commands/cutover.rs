@@ -227,17 +227,12 @@ impl CutoverCommand<'_> {
             let message = format!("the switch of task {} was not started, because {reason}", self.task);
             Err(Code::CutoverRejected.error(message).with_workaround(advice).into())
         };
-        let Printer { verbose, screen, .. } = self.printer;
-        let is_printed = if confirmed {
-            self.printer.print_block(&view::render_switch_plan(plan, verbose, &screen))
-        } else {
-            self.printer.print(&view::render_decision(plan, verbose, &screen))
-        };
-        if !is_printed {
+        if !self.printer.print(&view::render_decision(plan, self.printer.verbose, &self.printer.screen)) {
             let advice = "Send the output to a terminal or a writable file.".to_owned();
             return rejected("the SQL that reopens the old side cannot be printed", advice);
         }
         if confirmed {
+            self.printer.print(&[Line::default()]);
             return Ok(());
         }
 

@@ -167,7 +167,9 @@ fn find_problems(
         // The checklist of the switch reports the same setting as a blocker, so this line would repeat it.
         let is_repeated =
             line.name == "source_locks" && (plan.args.switch.cutover || plan.args.switch.reverse);
-        if !is_due_to_missing_database && !is_due_to_missing_grants && !is_repeated {
+        let concerns_no_switch =
+            line.name == "application_statements" && plan.ends_by_itself() && !plan.args.switch.cutover;
+        if !is_due_to_missing_database && !is_due_to_missing_grants && !is_repeated && !concerns_no_switch {
             problems.push(adapt_line(plan, line.clone(), is_new));
         }
     }
@@ -241,7 +243,8 @@ fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
         // The copy can proceed without an object, but neither a verification nor a switch can.
         "other_objects" if is_object_problem => {
             let is_rejected = !line.rejected_sql.is_empty() || !line.object.is_empty();
-            let is_needed = plan.args.switch.cutover || (plan.ends_by_itself() && is_rejected);
+            let will_be_refused = plan.ends_by_itself() || plan.args.switch.reverse;
+            let is_needed = plan.args.switch.cutover || (will_be_refused && is_rejected);
             let is_early = is_new || (plan.args.switch.cutover && is_rejected);
             (needs_grants || (is_early && is_needed && !plan.tolerates_objects()), own_advice.as_str())
         }

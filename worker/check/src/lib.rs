@@ -45,6 +45,7 @@ mod task_file;
 mod transform;
 mod truncated_scans;
 mod unsupported_tables;
+mod untried_statements;
 
 pub use columns::describe_full_text_change;
 pub use definitions::print_on_target;
@@ -53,3 +54,4 @@ pub use listing::list_source_tables;
 pub use pre_check::{find_problems, run_pre_check};
 pub use server_settings::check_server_settings;
 pub use target_access::check_target_access;
+pub use untried_statements::{UNTRIED_STATEMENTS_ITEM, describe_unknown_statements};

@@ -26,7 +26,7 @@ use crate::{
     json_types, long_snapshots, loops, profile, server_uuid, session, source, source_history, start_point,
     tables, target, target_rows,
     task_file::parse_subtasks,
-    transform, truncated_scans,
+    transform, truncated_scans, untried_statements,
 };
 
 /// Whether a pre-check also samples the source's rows, which takes time and can cause only warnings.
@@ -315,6 +315,7 @@ async fn check_server_pair(context: &mut CheckContext<'_>, depth: Depth, items: 
     }
     if is_new && subtask.task_mode.syncs() {
         clusters::check_source_locks(source, items);
+        items.list_mut().extend(untried_statements::check_digests(subtask, source));
     }
     items.list_mut().extend(server_uuid::check_server_uuid(source_config, subtask, source, target, is_new));
 }

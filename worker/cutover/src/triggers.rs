@@ -175,6 +175,14 @@ impl<'a> SavedTriggers<'a> {
         statements
     }
 
+    /// Returns those of the `saved` triggers that the server lacks.
+    pub(crate) async fn find_missing(&self, saved: &[Trigger]) -> Result<Vec<Trigger>, Failure> {
+        let tables = saved.iter().map(|trigger| trigger.table.clone()).collect();
+        let existing = read_triggers_of(self.link, tables).await?;
+        let existing = BTreeSet::from_iter(existing.iter().map(qualified_name));
+        Ok(saved.iter().filter(|trigger| !existing.contains(&qualified_name(trigger))).cloned().collect())
+    }
+
     /// Creates the saved triggers again.
     pub(crate) async fn restore(&self) -> Result<RestoredTriggers, Failure> {
         let triggers = self.read().await?;
@@ -183,13 +191,7 @@ impl<'a> SavedTriggers<'a> {
 
         // A repeated attempt may find the application running, so no trigger may be missing even for a moment. The
         // triggers that exist are therefore left as they are.
-        let existing =
-            read_triggers_of(self.link, triggers.iter().map(|trigger| trigger.table.clone()).collect())
-                .await?;
-        let existing = BTreeSet::from_iter(existing.iter().map(qualified_name));
-
-        let missing = triggers.iter().filter(|trigger| !existing.contains(&qualified_name(trigger)));
-        for trigger in Vec::from_iter(missing.cloned()) {
+        for trigger in self.find_missing(&triggers).await? {
             let name = qualified_name(&trigger);
             let action = format!("restore trigger {name}");
             let created = self.link.call(&action, |conn| {

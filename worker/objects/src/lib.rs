@@ -44,7 +44,7 @@ pub use self::{
     pipeline::{DdlScript, LEAVE_DATABASE_SQL, run_scripts},
     preview::{ObjectTrial, preview_accounts, preview_objects},
     problem::ITEM,
-    routes::mentions_database,
+    routes::{mentions_database, names_object},
     statistics::refresh_statistics,
     switch::{PreparedObjects, Tolerance, prepare_switch, read_migrated_objects, review_objects},
     triggers::{Trigger, read_triggers, verify_triggers},

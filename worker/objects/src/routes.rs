@@ -48,7 +48,7 @@ pub fn mentions_database(text: &str, schema: &str) -> bool {
 }
 
 /// Returns whether an entry of `exclude-objects` names an object. Servers ignore the case of most object names.
-pub(crate) fn names_object(entry: &str, name: &TableName) -> bool {
+pub fn names_object(entry: &str, name: &TableName) -> bool {
     let object = entry.strip_prefix(&name.schema).and_then(|rest| rest.strip_prefix('.'));
     object.is_some_and(|object| object.to_lowercase() == name.table.to_lowercase())
 }

@@ -1,4 +1,4 @@
-//! Renders the plan of a switch for the operator who is about to be asked. Everything that bears on the answer must be on
+//! Renders the plan of a switch that is about to begin. Everything that bears on the decision must be on
 //! the screen together with the question, so long material comes first and may scroll away.
 
 use super::plan::{render_accounts, render_checklist, render_consequences, render_reopening_sql};

@@ -15,6 +15,7 @@ use dm_proto::{
 use dm_state::{Channel, Cutover, State};
 use tokio::time::{Instant, timeout_at};
 
+use super::earlier_comparison::EarlierComparison;
 use crate::{
     context::LeaderContext,
     cutover_advice::{advice_for_task, possible_commands},
@@ -32,6 +33,8 @@ const COMPARE: &str = "Compare the rows with `dmctl diff`.";
 struct CheckedSubtask {
     view: SubtaskView,
     findings: Vec<Finding>,
+    /// For a reverse task, the comparison that has found all tables equal before the forward switch.
+    inherited: Option<EarlierComparison>,
 }
 
 impl CheckedSubtask {
@@ -69,7 +72,11 @@ pub(super) async fn check_replication(
     proposed: &Cutover,
     options: &CutoverOptions,
 ) -> Result<Vec<CutoverCheck>, Error> {
-    let subtasks = wait_for_subtasks(ctx, proposed).await;
+    let mut subtasks = wait_for_subtasks(ctx, proposed).await;
+    if options.back {
+        ctx.state(|state| inherit_comparisons(ctx, state, proposed, &mut subtasks));
+    }
+
     let mut task = file_lines(ctx, proposed)?;
     let mut errors: Vec<_> = subtasks.iter().flat_map(error_lines).collect();
     let mut diff = if options.back { Vec::new() } else { restored_lines(ctx, proposed, &subtasks)? };
@@ -170,7 +177,24 @@ fn observe(ctx: &LeaderContext, state: &State, channel: &Channel) -> Option<Chec
     );
 
     let report = observed.as_ref().and_then(|observed| observed.subtask(task)).map(|subtask| subtask.report);
-    Some(CheckedSubtask { findings: subtask_findings(&view, report), view })
+    Some(CheckedSubtask { findings: subtask_findings(&view, report), view, inherited: None })
+}
+
+/// Gives each reverse task the result of its forward task. A reverse task starts without any, although the switch has
+/// left both sides as equal as they were.
+fn inherit_comparisons(
+    ctx: &LeaderContext,
+    state: &State,
+    proposed: &Cutover,
+    subtasks: &mut [CheckedSubtask],
+) {
+    for (forward, reverse) in proposed.channels(false).iter().zip(proposed.channels(true)) {
+        let Some(subtask) = subtasks.iter_mut().find(|subtask| subtask.view.task == reverse.task) else {
+            continue;
+        };
+        let reported = observe(ctx, state, forward).and_then(|forward| forward.view.verification);
+        subtask.inherited = EarlierComparison::find(state, forward, reported.as_ref());
+    }
 }
 
 /// Checks that the task file has a mode that replicates, and no source on which the task is not started.
@@ -356,6 +380,10 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions)
         lines.push(subtask.blocker("diff", &predicate, COMPARE));
     }
 
+    let never_verified = match (&subtask.inherited, &subtask.view.verification) {
+        (Some(earlier), Some(tables)) => earlier.count_uncovered(tables),
+        _ => never_verified,
+    };
     let outdated = outdated.saturating_sub(healing + with_changed_rules);
     for (count, problem) in [(outdated, "that may differ"), (never_verified, "that no diff has verified")] {
         if count > 0 {
@@ -411,7 +439,11 @@ fn background_line(
 fn verified_message(subtasks: &[CheckedSubtask]) -> String {
     let results =
         subtasks.iter().filter_map(|s| s.view.verification.as_ref()).filter(|tables| tables.verified > 0);
-    let Some(oldest_ms) = results.clone().map(|tables| tables.oldest_verified_at_ms).min() else {
+    let inherited = subtasks
+        .iter()
+        .filter_map(|s| s.inherited.as_ref()?.still_counts_since(s.view.verification.as_ref()?));
+    let Some(oldest_ms) = results.clone().map(|tables| tables.oldest_verified_at_ms).chain(inherited).min()
+    else {
         return "there are no tables to compare".to_owned();
     };
 

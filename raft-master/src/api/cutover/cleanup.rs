@@ -9,7 +9,10 @@ use dm_proto::{
 use dm_schema::{TableName, quote_string};
 use dm_state::Cutover;
 
-use super::workers::request_check;
+use super::{
+    reopening::{request_scripts, script_line},
+    workers::request_check,
+};
 use crate::{api::report::remember_cleanup, context::LeaderContext};
 
 /// Returns the lines "cleanup". A `forced` end must work without a worker and without a database.
@@ -19,32 +22,56 @@ pub(crate) async fn check_finish(
     forced: bool,
 ) -> Result<OperateCutoverResponse, Error> {
     let cutover = ctx.state(|state| state.cutovers.get(task).cloned());
-    let mut checks = match cutover.filter(|cutover| cutover.stage() != CutoverStage::CutoverFinished) {
-        None => Vec::new(),
-        // The servers have not confirmed the restored record. Its SQL may unlock the wrong accounts, so none is listed.
-        Some(_) if ctx.state(|state| state.has_held_cutover(task)) => Vec::new(),
-        Some(cutover) if forced => describe_leftovers(ctx, &cutover)?,
-        Some(cutover) => request_check(ctx, &cutover, |request| request.for_finish = true).await?.checks,
+    // If the servers have not confirmed a restored record, its SQL may unlock the wrong accounts, so none is listed.
+    let is_held = ctx.state(|state| state.has_held_cutover(task));
+    let checks = match cutover {
+        Some(cutover) if cutover.stage() != CutoverStage::CutoverFinished && !is_held => {
+            list_cleanup(ctx, &cutover, forced).await?
+        }
+        _ => Vec::new(),
     };
+    Ok(OperateCutoverResponse { result: true, checks, ..Default::default() })
+}
+
+/// Returns the lines "cleanup", and records them for the task's report.
+async fn list_cleanup(
+    ctx: &LeaderContext,
+    cutover: &Cutover,
+    forced: bool,
+) -> Result<Vec<CutoverCheck>, Error> {
+    let task = &cutover.status.task;
+    if forced {
+        // The body of a trigger can contain a secret, so the report gets the queries that list the triggers instead.
+        remember_cleanup(ctx, task, &describe_leftovers(ctx, cutover, &[])?);
+        return describe_leftovers(ctx, cutover, &request_scripts(ctx, cutover).await);
+    }
+
+    let mut checks = request_check(ctx, cutover, |request| request.for_finish = true).await?.checks;
     // A worker of an earlier version responds with the whole checklist, so the other lines are removed.
     checks.retain(|check| check.name == CLEANUP_CHECK);
     if !checks.is_empty() {
         remember_cleanup(ctx, task, &checks);
     }
-    Ok(OperateCutoverResponse { result: true, checks, ..Default::default() })
+    Ok(checks)
 }
 
 /// Explains how to reopen the accounts and restore the triggers. A forced end changes no server, so the operator has to
-/// do both.
-fn describe_leftovers(ctx: &LeaderContext, cutover: &Cutover) -> Result<Vec<CutoverCheck>, Error> {
+/// do both. `scripted` are the servers for which a worker has returned all the SQL.
+fn describe_leftovers(
+    ctx: &LeaderContext,
+    cutover: &Cutover,
+    scripted: &[CutoverServer],
+) -> Result<Vec<CutoverCheck>, Error> {
     let status = &cutover.status;
     let Some(file) = cutover.task_configs.values().next() else { return Ok(Vec::new()) };
     let config = TaskConfig::parse(&ctx.open_config(file)?)?;
     let meta_schema = config.subtasks.first().map_or("", |subtask| &subtask.meta_schema);
     let saved = TableName::new(meta_schema, format!("{}_triggers", status.task));
 
-    let mut lines = Vec::new();
-    for server in &status.servers {
+    let mut lines = Vec::from_iter(scripted.iter().filter_map(script_line));
+    for server in
+        status.servers.iter().filter(|server| scripted.iter().all(|other| other.source != server.source))
+    {
         let address = &server.address;
         let is_idle = server.source.is_empty() != status.target_in_charge();
         if is_idle && !status.reverse_tasks.is_empty() {

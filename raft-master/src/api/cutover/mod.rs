@@ -2,9 +2,11 @@
 
 mod checklist;
 mod cleanup;
+mod earlier_comparison;
 mod get;
 mod marks;
 mod operate;
+mod reopening;
 mod workers;
 
 pub(super) use cleanup::check_finish;

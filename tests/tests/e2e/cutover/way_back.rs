@@ -4,9 +4,10 @@ use dm_tests::{Database, DatabaseOptions, Server, pairs};
 use mysql_async::prelude::Queryable as _;
 
 use super::{
-    application::{automation, is_writable, login},
+    application::{PASSWORD, automation, is_writable, login},
     commands::{CutoverCommands as _, between, with_migration},
 };
+use crate::migrate::user::{run_in_client, sql_below};
 
 const REVERSE: &str = "shop_reverse";
 
@@ -75,6 +76,79 @@ async fn forced_switch_back_needs_no_target_and_closes_it_when_it_returns() -> R
         ensure!(!is_writable(&m.target).await && automation(&m.target).await? == (1, 0));
         assert_eq!(m.source.value::<u32>("SELECT COUNT(*) FROM shop.invoices").await?, 0);
         m.cutover(&["--finish", "--allow", "foreign-writes"]).await?.expect("finished", true).map(drop)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn forced_finish_prints_all_the_sql_that_reopens_the_source() -> Result<()> {
+    with_migration(between(pairs::MARIADB_TO_MARIADB), async |m| {
+        m.grant_everything().await?;
+        let stamp = "CREATE DEFINER = owner TRIGGER shop.stamp AFTER INSERT ON shop.orders FOR EACH ROW BEGIN\n\
+                     \t-- a comment\n\tDO 1;\n\tINSERT INTO invoices VALUES (LENGTH('é;;') + NEW.token);\nEND";
+        m.source.run(&["SET NAMES utf8mb4", stamp]).await?;
+        m.start_task().await?;
+        m.switch(&["--reverse"]).await?;
+        m.target.run(&[&format!("CREATE USER late IDENTIFIED BY '{PASSWORD}'"), "GRANT INSERT ON shop.* TO late"]).await?;
+        m.source.wait_for_row("SELECT 1 FROM mysql.db WHERE User = 'late'").await?;
+        m.target.kill9()?;
+
+        let output = m.cluster.dmctl(&["cutover", "shop", "--finish", "--force", "--output", "table"]).await?;
+        run_in_client(&m.source, &[], sql_below(&output.stdout, "reopens").as_bytes()).await?;
+        assert_eq!(automation(&m.source).await?, (2, 1), "{}", output.stdout);
+        for (user, token) in [("app", 10), ("late", 20)] {
+            login(&m.source, user).await?.query_drop(format!("INSERT INTO shop.orders (token) VALUES ({token})")).await?;
+        }
+        assert_eq!(m.source.rows("SELECT token FROM shop.history").await?, ["'10'", "'20'"]);
+        assert_eq!(m.source.rows("SELECT id FROM shop.invoices").await?, ["'14'", "'24'"]);
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn forced_finish_prints_a_query_for_a_trigger_that_a_terminal_would_alter() -> Result<()> {
+    with_migration(between(pairs::MARIADB_TO_MARIADB), async |m| {
+        m.grant_everything().await?;
+        let with_tab = "CREATE DEFINER = owner TRIGGER shop.tab AFTER INSERT ON shop.orders FOR EACH ROW \
+                        INSERT INTO invoices VALUES (ASCII('\t'))";
+        m.source.run(&[with_tab]).await?;
+        m.start_task().await?;
+        m.switch(&["--reverse"]).await?;
+
+        let output =
+            m.cluster.dmctl(&["cutover", "shop", "--finish", "--force", "--output", "table"]).await?;
+        let query = sql_below(&output.stdout, "had triggers");
+        let script =
+            run_in_client(&m.source, &[], query.as_bytes()).await? + &sql_below(&output.stdout, "reopens");
+        run_in_client(&m.source, &[], script.as_bytes()).await?;
+        login(&m.source, "app").await?.query_drop("INSERT INTO shop.orders (token) VALUES (1)").await?;
+        assert_eq!(m.source.rows("SELECT id FROM shop.invoices").await?, ["'9'"]);
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn switch_back_warns_only_about_tables_that_no_diff_has_verified() -> Result<()> {
+    with_migration(between(pairs::MARIADB_TO_MARIADB), async |m| {
+        m.grant_everything().await?;
+        m.start_task().await?;
+        m.switch(&["--reverse"]).await?;
+        m.dry_run(&["--back"]).await?.assert_check(
+            "diff",
+            "warning",
+            "4 tables that no diff has verified",
+        )?;
+        m.switch(&["--back"]).await?;
+        m.wait_task_synced("shop").await?;
+        m.command(&["diff", "shop"]).await?;
+
+        m.switch(&["--reverse"]).await?;
+        m.dry_run(&["--back"]).await?.assert_check("diff", "passed", "last seen equal")?;
+        m.target.run(&["CREATE TABLE shop.fresh (id INT PRIMARY KEY)"]).await?;
+        m.wait_for_status_with(REVERSE, "shop.fresh").await?;
+        m.dry_run(&["--back"]).await?.assert_check("diff", "warning", "1 table that no diff has verified")
     })
     .await
 }

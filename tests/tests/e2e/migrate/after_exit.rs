@@ -61,8 +61,6 @@ async fn printed_commands_work_without_a_running_migration() -> Result<()> {
     user.assert_equal(&["shop"]).await?;
 
     let output = user.beside(&run, "cutover shop --finish --force --output table")?.expect(0, &[]).await?;
-    let script = run_in_client(&user.source, &[], sql_below(&output, "had triggers").as_bytes()).await?;
-    run_in_client(&user.source, &[], script.as_bytes()).await?;
     run_in_client(&user.source, &[], sql_below(&output, "reopens").as_bytes()).await?;
     run_as(&user.source, "app", ORDER).await?;
     assert_eq!(user.source.value::<u32>("SELECT SUM(HEX(note) = 'C3A90A') FROM shop.orders").await?, 3);

@@ -68,7 +68,7 @@ async fn migrate_in_runs(
     run_as(&user.target, "app", ORDER).await?;
     // The application has used no default database, so any statement there would be ours.
     user.beside(&run, "check-queries shop --output table")?
-        .expect(0, &["no statement of the application is known"])
+        .expect(0, &["no statement of the application was tried"])
         .await?;
     user.beside(&run, "cutover shop --back --yes")?.expect(0, &[]).await?;
     run_as(&user.source, "app", ORDER).await?;
@@ -89,7 +89,10 @@ async fn migrate_in_runs(
 #[tokio::test(flavor = "multi_thread")]
 async fn an_account_without_privileges_succeeds_in_the_second_run_without_a_warning() -> Result<()> {
     let output = migrate_in_runs([Server::MariaDb; 2], "USAGE", "InnoDB", 2).await?;
-    assert!(!output.to_lowercase().contains("warning") && output.matches("PASSED").count() == 1, "{output}");
+    // Stock MariaDB records no statements, which is the only warning, before the copy and above the prompt.
+    let mut warnings = output.lines().filter(|line| line.to_lowercase().contains("warning"));
+    assert!(warnings.all(|line| line.contains("performance_schema is OFF")), "{output}");
+    assert_eq!(output.matches("PASSED").count(), 1, "{output}");
     Ok(())
 }
 

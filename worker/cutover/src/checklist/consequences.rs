@@ -14,6 +14,7 @@ pub(super) fn describe_consequences(
     for channel in topology.channels() {
         let Some((old, new)) = surveys.get(&channel.from).zip(surveys.get(&channel.to)) else { continue };
         let mut lines = Vec::from_iter(describe_scheduler(plan, old, new));
+        lines.extend(describe_restart(old, new));
         lines.extend(describe_foreign_events(old));
         lines.extend(describe_full_text_change(
             "application",
@@ -22,6 +23,18 @@ pub(super) fn describe_consequences(
         lines.extend(describe_lockouts(topology, plan, old, new));
         checks.extend(lines.into_iter().map(Problem::shown_before_switch));
     }
+}
+
+/// A process that has detected MariaDB keeps sending its syntax, such as `INSERT ... RETURNING`, after it has reconnected.
+fn describe_restart(old: &Survey, new: &Survey) -> Option<Problem> {
+    if old.info.flavor == new.info.flavor && old.info.is_tidb() == new.info.is_tidb() {
+        return None;
+    }
+    let message = format!(
+        "restart the application at the switch: drivers and ORMs cache the features of {}",
+        old.info.product_name()
+    );
+    Some(Problem::warning("application", message, ""))
 }
 
 /// Names the events that would start or stop running, because only one side has a scheduler.

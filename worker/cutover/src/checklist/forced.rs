@@ -3,7 +3,7 @@ use dm_proto::cutover::Risk;
 use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
 
 use super::{
-    opening::read_held_accounts,
+    reopening::{Reopening, plan_reopening},
     result::{Checklist, unless_allowed},
     roles::check_role,
 };
@@ -11,8 +11,7 @@ use crate::{
     applied::describe_applied,
     gate::{Link, check_user_locks},
     names::format_list,
-    plan::{ReadOnly, ServerPlan},
-    schedule::Schedule,
+    plan::ServerPlan,
     topology::{Side, TARGET, Topology},
 };
 
@@ -44,23 +43,7 @@ pub(super) async fn check_forced(
         checks.extend(check_role(&topology.options, server, &info));
         checks.extend(check_user_locks(server, &info));
 
-        let closed = plan.idle.get(&server.key).cloned().unwrap_or_default().on(&info);
-        let mut changes = ServerPlan {
-            unlock: closed.lock,
-            events: closed.events,
-            barrier: closed.barrier,
-            read_only: closed.read_only.or(info.is_read_only().then_some(ReadOnly::Plain)),
-            lax_settings: closed.lax_settings,
-            ..ServerPlan::for_server(&info)
-        };
-        for channel in topology.channels_to(&server.key) {
-            changes.unlock.extend(read_held_accounts(&link, channel).await?);
-        }
-
-        let schedules = Schedule::read_all(&link).await?;
-        let past = Vec::from_iter(
-            changes.events.extract_if(.., |event| schedules.get(&event.name).is_some_and(Schedule::is_past)),
-        );
+        let Reopening { changes, past_events: past } = plan_reopening(&link, &info, topology, plan).await?;
         if !past.is_empty() {
             let names = format_list(past.iter().map(|event| &event.name));
             let message = format!(

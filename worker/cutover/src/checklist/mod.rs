@@ -3,11 +3,13 @@ mod application;
 mod cleanup;
 mod closing;
 mod consequences;
+mod existing_tables;
 mod forced;
 mod left_behind;
 mod method;
 mod opening;
 mod privileges;
+mod reopening;
 mod result;
 mod roles;
 mod servers;
@@ -21,9 +23,10 @@ mod way_back;
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_proto::{
-    pb::{QueryCheck, StopWrites},
+    pb::{CutoverStage, QueryCheck, StopWrites},
     worker::{AssignedCutover, CheckCutoverResponse, CheckItem},
 };
+use dm_worker_check::UNTRIED_STATEMENTS_ITEM;
 use dm_worker_core::context::Process;
 use dm_worker_db::{connection::QueryTimeout, failure::Failure, problem::Problem};
 use dm_worker_objects::review_objects;
@@ -67,6 +70,12 @@ pub fn check_cutover<'a>(
             if let Some(request) = &assigned.queries {
                 return Box::pin(check_queries(&topology, request)).await;
             }
+            // The masters request an ended cutover for `--finish --force`, which leaves the servers as they are.
+            if assigned.for_finish && topology.cutover.stage() == CutoverStage::CutoverFinished {
+                let plan = Plan::parse(&record.plan)?;
+                response.servers = Box::pin(reopening::describe_reopening(&topology, &plan)).await;
+                return Ok(Vec::new());
+            }
             if assigned.for_finish {
                 return Ok(Box::pin(cleanup::describe_cleanup(&topology, &Plan::parse(&record.plan)?)).await);
             }
@@ -101,7 +110,12 @@ fn to_pre_check_item(mut line: Problem) -> CheckItem {
         line.tolerate();
     }
     let flag_advice = if line.grants.is_empty() { line.advice.to_string() } else { line.advice.for_script() };
-    Problem { name: format!("cutover_{}", line.name), flag_advice, ..line }.into()
+    let name = if line.name == UNTRIED_STATEMENTS_ITEM {
+        line.name.clone()
+    } else {
+        format!("cutover_{}", line.name)
+    };
+    Problem { name, flag_advice, ..line }.into()
 }
 
 async fn check_queries(topology: &Topology, request: &QueryCheck) -> Result<Vec<Problem>, Failure> {
@@ -177,9 +191,8 @@ impl Checklist {
         left_behind::describe_left_behind(topology, self);
         self.checks
             .extend(transform::describe_conversion(topology).into_iter().map(Problem::shown_before_switch));
-        // These lines are only warnings. Before the copy, the pre-check reports them, and the switch itself needs only
-        // blockers, so only a dry run adds them.
-        if self.occasion == Occasion::DryRun {
+        // These lines are only warnings, and the switch itself needs only blockers.
+        if self.occasion != Occasion::Switch {
             table_behaviour::describe_table_behaviour(topology, self).await;
         }
 

@@ -10,7 +10,7 @@ use dm_worker_db::{
     server::{Capability, ServerInfo},
 };
 use dm_worker_objects::{
-    EventState,
+    EventState, ObjectKind,
     accounts::{Account, Login},
     read_event_states,
 };
@@ -66,6 +66,8 @@ pub(crate) struct Survey {
     pub writers: WriterSessions,
     /// The schedules of all visible events.
     pub schedules: BTreeMap<TableName, Schedule>,
+    /// The visible stored routines with their ROUTINE_TYPE. Their own names are in lower case.
+    routines: BTreeSet<(String, TableName)>,
     /// The databases that have stored routines.
     routine_schemas: BTreeSet<String>,
     /// The other sessions.
@@ -117,6 +119,7 @@ impl Survey {
             trigger_definers: BTreeSet::new(),
             writers: WriterSessions::default(),
             schedules: BTreeMap::new(),
+            routines: BTreeSet::new(),
             routine_schemas: BTreeSet::new(),
             sessions: Vec::new(),
             clients: Clients::default(),
@@ -326,6 +329,15 @@ impl Survey {
         !self.trigger_definers.is_empty() || !self.routine_schemas.is_disjoint(&self.schemas)
     }
 
+    /// Returns whether the account sees a stored routine. MariaDB's packages are called like databases.
+    pub(crate) fn has_routine(&self, kind: ObjectKind, name: &TableName) -> bool {
+        let contains = |kind: ObjectKind, schema: &str, name: &str| {
+            self.routines.contains(&(kind.keyword().to_owned(), TableName::new(schema, name.to_lowercase())))
+        };
+        contains(kind, &name.schema, &name.table)
+            || self.routine_schemas.iter().any(|schema| contains(ObjectKind::Package, schema, &name.schema))
+    }
+
     pub(crate) fn sees_all_databases(&self) -> bool {
         // Only a privilege on all databases covers a database with this placeholder name.
         self.info.grants.has_on_schema(NEW_TABLE, &["SELECT"])
@@ -408,8 +420,15 @@ impl Survey {
 
     /// Reads the definers of the stored programs, and finds a managed service's procedure for killing sessions.
     async fn read_programs(&mut self, link: &Link) -> Result<(), Failure> {
-        let routines = "SELECT DEFINER, ROUTINE_SCHEMA, ROUTINE_NAME FROM information_schema.ROUTINES";
-        let routines: Vec<(String, String, String)> = link.rows("list the stored routines", routines).await?;
+        let sql =
+            "SELECT DEFINER, ROUTINE_SCHEMA, ROUTINE_NAME, ROUTINE_TYPE FROM information_schema.ROUTINES";
+        let rows: Vec<(String, String, String, String)> = link.rows("list the stored routines", sql).await?;
+        let mut routines = Vec::new();
+        for (definer, schema, name, kind) in rows {
+            self.routines.insert((kind, TableName::new(&schema, name.to_lowercase())));
+            routines.push((definer, schema, name));
+        }
+
         let kills = routines
             .iter()
             .find(|(_, schema, name)| schema == "mysql" && ["rds_kill", "az_kill"].contains(&name.as_str()));

@@ -1,4 +1,6 @@
 //! Names the tables that behave differently on the new side, although their rows are equal.
+use std::collections::BTreeSet;
+
 use dm_proto::error::Scope;
 use dm_schema::{
     TableName,
@@ -18,7 +20,7 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::{result::Checklist, survey::Survey};
+use super::{existing_tables::ExistingTables, result::Checklist, survey::Survey};
 use crate::{
     names::format_list,
     topology::{Channel, Topology},
@@ -36,6 +38,11 @@ pub(super) async fn describe_table_behaviour(
     for channel in topology.channels() {
         let Some((old, new)) = surveys.get(&channel.from).zip(surveys.get(&channel.to)) else { continue };
         let mut lines = Vec::new();
+        // Before the copy, only the tables that the user has created can be compared.
+        let existing = BTreeSet::from_iter(&new.all_tables);
+        if topology.is_before_copy && !new.tables.iter().any(|table| existing.contains(table)) {
+            continue;
+        }
         if let Err(failure) = Box::pin(check_tables(topology, channel, old, new, &mut lines)).await {
             lines.push(Problem::from_failure(NAME, &failure));
         }
@@ -68,6 +75,7 @@ async fn check_tables(
 
     let same_product = old.info.product == new.info.product;
     let mut restrictions = Vec::new();
+    let mut existing = ExistingTables::before_copy(topology, channel, old).await?;
     for (tables, routes) in tables.chunks(TABLES_PER_BATCH).zip(routes.chunks(TABLES_PER_BATCH)) {
         let (on_source, on_target) = tokio::try_join!(
             read_definitions(&mut source, tables, Scope::Upstream),
@@ -85,17 +93,23 @@ async fn check_tables(
                     on_target,
                     same_product,
                 )?);
+                if let Some(existing) = &mut existing {
+                    existing.compare(table, routed, on_source, on_target)?;
+                }
             }
         }
     }
     lines.extend(describe_restrictions(topology, restrictions));
+    lines.extend(existing.and_then(ExistingTables::into_warning));
 
-    if !is_ignored(&channel.subtask, deep_cascades::ITEM) {
+    // Before the copy, the pre-check reports these two.
+    let is_wanted = |item: &str| !topology.is_before_copy && !is_ignored(&channel.subtask, item);
+    if is_wanted(deep_cascades::ITEM) {
         lines.extend(
             deep_cascades::find_deep_cascades(&mut source, &old.info, &new.info, &channel.rules).await?,
         );
     }
-    if !is_ignored(&channel.subtask, json_types::ITEM) {
+    if is_wanted(json_types::ITEM) {
         lines.extend(json_types::find_typed_json(&mut source, &old.info, &new.info, &tables).await?);
     }
 

@@ -14,7 +14,10 @@ use super::{
     application::{Sides, check_application},
     result::{Checklist, unless_allowed},
 };
-use crate::{logins::is_admin, topology::Topology};
+use crate::{
+    logins::is_admin,
+    topology::{Side, Topology},
+};
 
 /// Checks each subtask. With a `request` of `check-queries`, checks only the SQL.
 pub(super) async fn check_usability(
@@ -28,7 +31,12 @@ pub(super) async fn check_usability(
             continue;
         };
         let omits_rejected_objects = topology.tolerance().covers_all(&channel.subtask);
-        let sides = Sides { channel, old, new, omits_rejected_objects };
+        let was_replicated_to = !topology.channels_to(&channel.from).is_empty();
+        let old_name = match topology.servers_of(Side::Old).len() {
+            1 => format!("the {}", topology.name_of(Side::Old)),
+            _ => old.server.to_string(),
+        };
+        let sides = Sides { channel, old, new, omits_rejected_objects, was_replicated_to, old_name };
         let objects = read_migrated_objects(&channel.source, &channel.subtask).await?;
 
         if request.is_none() {

@@ -67,7 +67,7 @@ pub(super) async fn check_way_back(
             && let Some(rules) = plan.reverse.get(&channel.key)
         {
             let files = reverse_files(topology, channel, rules, &Position::default())?;
-            found.extend(pre_check(channel, files, is_possible && !topology.is_before_copy).await?);
+            found.extend(pre_check(topology, channel, files, is_possible).await?);
             found.extend(warn_about_new_tables(rules));
         }
     }
@@ -293,8 +293,9 @@ fn row_difference(Channel { subtask, rules, .. }: &Channel, table: &TableName) -
 }
 
 /// Runs the pre-check of a reverse task, without the items that the switch itself resolves. Unless the task
-/// `can_run`, only the results about the binlog are meaningful.
+/// `can_run`, only the results about the binlog and about the existing tables are meaningful.
 async fn pre_check(
+    topology: &Topology,
     forward: &Channel,
     SubtaskFiles { source_config, task_config }: SubtaskFiles,
     can_run: bool,
@@ -324,9 +325,18 @@ async fn pre_check(
                 && ["target_columns", "binlog_enable"].contains(&problem.name.as_str()))
     });
     problems.retain(|problem| {
-        // A check whose query was rejected says nothing about the setting. It only repeats that a privilege is missing.
-        let is_binlog_setting = problem.name.starts_with("binlog_") && problem.server_error.is_none();
-        !resolved.contains(problem.name.as_str()) && (can_run || is_binlog_setting)
+        // A check whose query was rejected only repeats that a privilege is missing. Before the copy, other lines ask for
+        // the privileges.
+        let is_answered = problem.server_error.is_none() && problem.grants.is_empty();
+        let is_meaningful = match problem.name.as_str() {
+            name if name.starts_with("binlog_") => {
+                (can_run && !topology.is_before_copy) || problem.server_error.is_none()
+            }
+            // The binlog has yet to bring the tables of a restored backup up to date.
+            "target_columns" if topology.is_before_copy => is_answered && !forward.subtask.is_restored,
+            _ => can_run && (is_answered || !topology.is_before_copy),
+        };
+        is_meaningful && !resolved.contains(problem.name.as_str())
     });
 
     let hosts = HostNames::new(&forward.subtask.target, &forward.source.from);
@@ -337,6 +347,10 @@ async fn pre_check(
             line.on_target = !line.on_target;
         }
         problem.message = format!("the reverse task: {}", hosts.apply(&problem.message));
+        // Before the copy, a blocker is printed with the message of its error.
+        if let Some(error) = &mut problem.error {
+            error.message = format!("the reverse task: {}", hosts.apply(&error.message));
+        }
         problem.advice = hosts.apply_to_advice(&problem.advice);
     }
     Ok(problems)

@@ -2,11 +2,14 @@
 //! (docs/reference/application.md).
 //!
 //! `workload` collects the statements, with the help of `digest` and `program`. `trial` judges each in two `session`s,
-//! and `report` describes the verdicts. `differences` covers what no trial shows.
+//! and looks up its `routines`. `report` describes the verdicts, and `coverage` what was not tried. `differences` covers
+//! what no trial shows.
+mod coverage;
 mod differences;
 mod digest;
 mod program;
 mod report;
+mod routines;
 mod session;
 mod sides;
 mod text;
@@ -27,7 +30,7 @@ use self::{
     report::Report,
     session::TrialSession,
     trial::{Trial, TrialVerdict},
-    workload::{Origin, Statement, Workload},
+    workload::{Origin, Statement, StatementSource, Workload},
 };
 use crate::{checklist::result::Occasion, topology::TARGET};
 
@@ -86,8 +89,10 @@ pub(super) async fn check_application(
     trial.new.close().await?;
 
     report.abbreviate(if request.is_some() { MAX_LINES } else { MAX_CHECKLIST_LINES });
-    if occasion == Occasion::DryRun {
-        general.push(report.describe_coverage(sides, &workload));
+    match occasion {
+        Occasion::BeforeCopy => general.extend(coverage::predict_coverage(sides, &workload)),
+        Occasion::DryRun => general.extend(coverage::describe_coverage(sides, &workload, &report, request)),
+        Occasion::Switch => {}
     }
     Ok([report.lines, general].concat())
 }
@@ -104,12 +109,13 @@ async fn add_application_statements(
     match request.filter(|request| !request.statements.is_empty()) {
         // The digests would count the log's executions a second time, so they are not read.
         Some(log) => {
+            workload.source = StatementSource::QueryLog;
             workload.executions = log.omitted_executions;
             for logged in &log.statements {
                 workload.add_logged(sides, logged)?;
             }
         }
-        None => lines.extend(workload.add_digests(sides, &trial.old).await?),
+        None => workload.add_digests(sides, &trial.old).await?,
     }
     lines.extend(Box::pin(differences::find_differences(sides, trial)).await?);
 
@@ -147,8 +153,7 @@ async fn try_statements(
 
         if occasion == Occasion::BeforeCopy {
             for statement in due {
-                let verdict =
-                    trial.judge_tables(statement, |table| !sides.channel.rules.migrates(table)).await?;
+                let verdict = Box::pin(trial.judge_before_copy(sides, statement)).await?;
                 report.add(sides, statement, &verdict);
             }
             continue;
@@ -158,7 +163,10 @@ async fn try_statements(
         let errors = trial.new.prepare_each(&texts).await?;
         for (statement, error) in due.into_iter().zip(errors) {
             let verdict = match error {
-                Some(error) => Box::pin(trial.judge_error(statement, &error)).await?,
+                Some(error) => Box::pin(trial.judge_error(sides, statement, &error)).await?,
+                None if let Some(verdict) = Box::pin(trial.judge_procedure(sides, statement)).await? => {
+                    verdict
+                }
                 None if occasion != Occasion::Switch && Instant::now() < deadline => {
                     Box::pin(trial.judge_prepared(statement)).await?
                 }

@@ -10,7 +10,7 @@ use super::{
     sides::Sides,
     text::redact,
     trial::TrialVerdict,
-    workload::{Origin, Statement, Workload},
+    workload::{Origin, Statement},
 };
 
 #[derive(Default)]
@@ -20,17 +20,26 @@ pub(super) struct Report {
     pub has_timed_out: bool,
     /// The programs that already have a failure.
     failed_programs: BTreeSet<String>,
-    checked_executions: u64,
-    checked_in_programs: usize,
-    compared_results: usize,
+    /// One of the checked executions has worked with the application's data.
+    pub has_tried_application: bool,
+    pub checked_executions: u64,
+    pub checked_in_programs: usize,
+    pub compared_results: usize,
 }
 
 impl Report {
     pub(super) fn add(&mut self, sides: &Sides<'_>, statement: &Statement, verdict: &TrialVerdict) {
         match (verdict, &statement.origin) {
-            (TrialVerdict::Unknown | TrialVerdict::NamesHiddenTable(_), _) => {}
+            (
+                TrialVerdict::Unknown
+                | TrialVerdict::NamesHiddenTable(_)
+                | TrialVerdict::CallsHiddenRoutine(_),
+                _,
+            )
+            | (TrialVerdict::Stale, Origin::Executions(_)) => {}
             (_, Origin::Executions(count)) => {
-                self.checked_executions = self.checked_executions.saturating_add(*count)
+                self.checked_executions = self.checked_executions.saturating_add(*count);
+                self.has_tried_application |= statement.is_application_work();
             }
             _ => self.checked_in_programs += 1,
         }
@@ -69,44 +78,6 @@ impl Report {
             self.lines.push(Problem::warning(NAME, message, "`dmctl check-queries` lists up to 200."));
         }
     }
-
-    pub(super) fn describe_coverage(&self, sides: &Sides<'_>, workload: &Workload) -> Problem {
-        let old = &sides.old.server;
-        let total = workload.executions;
-        let mut message = match self.checked_executions.saturating_mul(100).checked_div(total) {
-            Some(percent) => format!("the tried statements cover {percent} % of {total} executions on {old}"),
-            None => format!("no statement of the application is known from the performance_schema of {old}"),
-        };
-
-        let in_programs = workload
-            .statements
-            .iter()
-            .filter(|statement| !matches!(statement.origin, Origin::Executions(_)))
-            .count();
-        if in_programs > 0 {
-            message += &format!(
-                "; tried {} of {in_programs} statements in stored programs",
-                self.checked_in_programs
-            );
-        }
-        if self.compared_results > 0 {
-            message += &format!("; compared results: {}", self.compared_results);
-        }
-
-        if self.has_timed_out {
-            return Problem::warning(
-                NAME,
-                format!("the time ran out: {message}"),
-                "Run `dmctl check-queries --timeout 90s`.",
-            );
-        }
-        let advice = if total == 0 {
-            "`dmctl check-queries --queries FILE` tries a slow or general query log."
-        } else {
-            ""
-        };
-        Problem { advice: advice.into(), ..Problem::passed(NAME, message) }
-    }
 }
 
 /// Returns the warning about a verdict, or `None` if there is nothing to report.
@@ -125,7 +96,9 @@ fn describe(sides: &Sides<'_>, statement: &Statement, verdict: &TrialVerdict) ->
     };
 
     Some(match verdict {
-        TrialVerdict::Works | TrialVerdict::HasEqualResult | TrialVerdict::Unknown => return None,
+        TrialVerdict::Works | TrialVerdict::HasEqualResult | TrialVerdict::Unknown | TrialVerdict::Stale => {
+            return None;
+        }
         TrialVerdict::Fails(_, error) => warn(
             format!("fails on {new} ({error})"),
             format!("Change it {place}, or provide what it needs on {new}.").into(),
@@ -141,6 +114,13 @@ fn describe(sides: &Sides<'_>, statement: &Statement, verdict: &TrialVerdict) ->
         TrialVerdict::HasOtherOrder => warn(
             format!("returns its rows in another order on {new}"),
             "If the application relies on the order of GROUP BY, add ORDER BY.".into(),
+        ),
+        TrialVerdict::CallsHiddenRoutine(routine) if dm_schema::is_system_schema(&routine.schema) => {
+            return None;
+        }
+        TrialVerdict::CallsHiddenRoutine(routine) => warn(
+            format!("calls {routine}, which is missing on {new} or hidden from the task's account"),
+            "Check that the routine exists there.".into(),
         ),
         TrialVerdict::NamesHiddenTable(table) if dm_schema::is_system_schema(&table.schema) => return None,
         TrialVerdict::NamesHiddenTable(table) => {

@@ -10,6 +10,7 @@ use dm_worker_db::{failure::Failure, server::ServerInfo};
 use mysql_async::{Error, Row, ServerError, Value};
 use xxhash_rust::xxh3::Xxh3;
 
+use super::routines::NativeFunctions;
 use crate::{gate::Link, sessions::TRIAL_LOCK_PREFIX, topology::Server};
 
 const ACTION: &str = "try the application's statements";
@@ -44,6 +45,7 @@ pub(super) struct TableAccess {
 pub(super) struct TrialSession {
     pub link: Link,
     pub info: ServerInfo,
+    pub native_functions: NativeFunctions,
 }
 
 impl TrialSession {
@@ -54,7 +56,7 @@ impl TrialSession {
             setup.push(format!("DO GET_LOCK(CONCAT('{TRIAL_LOCK_PREFIX}', CONNECTION_ID()), 0)"));
         }
         link.execute(ACTION, &setup).await?;
-        Ok(Self { link, info })
+        Ok(Self { link, info, native_functions: NativeFunctions::new() })
     }
 
     /// Prepares a statement, and returns the server's error.

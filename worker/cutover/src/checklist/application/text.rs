@@ -1,6 +1,6 @@
 //! Reads and rewrites the text of single statements, without parsing them.
 use dm_schema::{
-    TableName,
+    TableName, is_system_schema,
     lex::{Cursor, Token, TokenKind},
 };
 
@@ -104,15 +104,53 @@ pub(super) fn named_tables(tokens: &[Token<'_>], default_schema: &str) -> Vec<Ta
         let is_target = c.index() == 1 && is_any(token, &["INSERT", "REPLACE", "UPDATE"]);
         if is_target || token.is_word("JOIN") || (token.is_word("FROM") && has_query.last() == Some(&true)) {
             while c.eat_any_word(&["LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED", "IGNORE", "INTO"]) {}
-            let Some(first) = c.eat_identifier() else { continue };
-            if c.eat_punct('.') {
-                tables.extend(c.eat_identifier().map(|table| TableName::new(first, table)));
-            } else {
-                tables.push(TableName::new(default_schema, first));
-            }
+            tables.extend(take_tables(&mut c, default_schema));
         }
     }
     tables
+}
+
+/// Takes a table, and those that follow it after commas.
+fn take_tables(c: &mut Cursor<'_, '_>, default_schema: &str) -> Vec<TableName> {
+    let mut tables = Vec::new();
+    while let Some(first) = c.eat_identifier() {
+        if c.eat_punct('.') {
+            tables.extend(c.eat_identifier().map(|table| TableName::new(first, table)));
+        } else {
+            tables.push(TableName::new(default_schema, first));
+        }
+
+        // The word after a table is its alias only if a comma follows. Otherwise it may be JOIN, which must remain.
+        let mut ahead = c.clone();
+        ahead.eat_word("AS");
+        ahead.eat_identifier();
+        let has_comma = ahead.eat_punct(',');
+        let is_table_function = ahead.peek_at(1).is_some_and(|next| next.is_punct('('));
+        if !has_comma || is_table_function {
+            break;
+        }
+        *c = ahead;
+    }
+    tables
+}
+
+/// Returns whether a statement only sets up its session, or reads variables or the catalog. Drivers send such
+/// statements, and so does a task around its DDL.
+pub(super) fn is_housekeeping(tokens: &[Token<'_>]) -> bool {
+    let Some(verb) = tokens.first() else { return false };
+    let tables = named_tables(tokens, "");
+    if is_any(verb, &["SET", "SHOW"]) {
+        return true;
+    }
+    if tables.is_empty() {
+        let is_about_session = |token: &Token<'_>| {
+            token.text.starts_with('@')
+                || is_any(token, &["DATABASE", "SCHEMA", "SCHEMAS", "VERSION", "`VERSION`"])
+        };
+        let is_ping = tokens.len() <= 2;
+        return !verb.is_word("CALL") && (is_ping || tokens.iter().any(is_about_session));
+    }
+    tables.iter().all(|table| is_system_schema(&table.schema))
 }
 
 /// Replaces each placeholder by a string, which can use the index of a numeric column too.
@@ -204,6 +242,29 @@ mod tests {
             "CALL p(1)",
         ] {
             assert!(!is_repeatable(sql), "{sql}");
+        }
+    }
+
+    #[test]
+    fn tables_after_commas_are_found() {
+        let query = tokens("SELECT a, b FROM t x, o.u AS y, v JOIN w ORDER BY a, b");
+        let expected = [("d", "t"), ("o", "u"), ("d", "v"), ("d", "w")];
+        assert_eq!(named_tables(&query, "d"), expected.map(|(d, t)| TableName::new(d, t)));
+    }
+
+    #[test]
+    fn housekeeping_uses_no_data() {
+        for sql in [
+            "SET NAMES utf8",
+            "SHOW TABLES",
+            "SELECT 1",
+            "SELECT @@port",
+            "SELECT 1 FROM information_schema.tables",
+        ] {
+            assert!(is_housekeeping(&tokens(sql)), "{sql}");
+        }
+        for sql in ["CALL p", "SELECT f(1)", "SELECT @@port FROM t", "DELETE FROM t"] {
+            assert!(!is_housekeeping(&tokens(sql)), "{sql}");
         }
     }
 

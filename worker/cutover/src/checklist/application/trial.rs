@@ -15,14 +15,17 @@ use dm_dial::error_number::{
 };
 use dm_schema::{TableName, lex::tokenize};
 use dm_worker_db::{connection::is_missing_object_code, failure::Failure};
+use dm_worker_objects::ObjectKind;
 use mysql_async::ServerError;
 
 use super::{
+    routines::{Call, MISSING_ROUTINE, Presence, find_calls, find_routine},
     session::{SessionStatement, TableAccess, TrialSession},
+    sides::Sides,
     text::{
         DefinedResult, defined_result, fill_placeholders, is_repeatable_query, lookup_query, named_tables,
     },
-    workload::Statement,
+    workload::{Origin, Statement},
 };
 use crate::gate::ACCESS_DENIED;
 
@@ -64,6 +67,9 @@ const UNRELATED_ERRORS: [u16; 6] = [
     ER_MAX_PREPARED_STMT_COUNT_REACHED,
     ER_READ_ONLY_MODE,
 ];
+const ER_WRONG_VALUE_COUNT_ON_ROW: u16 = 1136;
+/// A server reports these errors before it looks for tables or checks privileges.
+const PARSER_ERRORS: [u16; 3] = [ER_PARSE_ERROR, ER_UNKNOWN_SYSTEM_VARIABLE, ER_UNKNOWN_COLLATION];
 /// An optimizer may prefer a scan of a small table to a usable index, so that choice is reported only from this many
 /// rows on.
 const MIN_COSTLY_ROWS: u64 = 10_000;
@@ -73,8 +79,10 @@ const RECHECK_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::fro
 pub(super) enum TrialVerdict {
     Works,
     HasEqualResult,
-    /// The trial proves nothing, for example because the old side rejects the statement too.
+    /// The trial proves nothing, for example because the account may not run the statement.
     Unknown,
+    /// The statement fails on the old side too.
+    Stale,
     /// Only the new side rejects the statement, with this error number and description.
     Fails(u16, String),
     /// Only the new side scans this table.
@@ -85,6 +93,8 @@ pub(super) enum TrialVerdict {
     HasOtherOrder,
     /// The account on the new side cannot see whether this table exists.
     NamesHiddenTable(TableName),
+    /// The account on the new side cannot see whether this routine exists.
+    CallsHiddenRoutine(TableName),
 }
 
 pub(super) struct Trial {
@@ -94,6 +104,36 @@ pub(super) struct Trial {
 }
 
 impl Trial {
+    /// Judges as much of a statement as does not depend on the tables and routines that the task will create.
+    pub(super) async fn judge_before_copy(
+        &mut self,
+        sides: &Sides<'_>,
+        statement: &Statement,
+    ) -> Result<TrialVerdict, Failure> {
+        let without_database = SessionStatement { database: None, ..statement.new.clone() };
+        if let Some(error) = self.new.prepare(&without_database).await?
+            && PARSER_ERRORS.contains(&error.code)
+        {
+            // The pre-check reports a stored program with invalid syntax, together with its definition.
+            if error.code == ER_PARSE_ERROR && !matches!(statement.origin, Origin::Executions(_)) {
+                return Ok(TrialVerdict::Unknown);
+            }
+            return self.judge_error(sides, statement, &error).await;
+        }
+        self.judge_names(sides, statement, |table| !sides.channel.rules.migrates(table)).await
+    }
+
+    /// Returns a verdict if a statement that the new side has prepared calls a procedure which that side lacks.
+    pub(super) async fn judge_procedure(
+        &mut self,
+        sides: &Sides<'_>,
+        statement: &Statement,
+    ) -> Result<Option<TrialVerdict>, Failure> {
+        let mut calls = find_calls(&statement.tokens());
+        calls.retain(|call| call.kind == ObjectKind::Procedure);
+        self.judge_calls(sides, statement, calls).await
+    }
+
     /// Judges a statement that the new side has prepared.
     pub(super) async fn judge_prepared(&mut self, statement: &Statement) -> Result<TrialVerdict, Failure> {
         let tokens = statement.tokens();
@@ -117,9 +157,10 @@ impl Trial {
         Ok(verdict)
     }
 
-    /// Checks only that the new side has those of the statement's tables that `is_relevant` selects.
-    pub(super) async fn judge_tables(
-        &self,
+    /// Checks only that the new side has the statement's routines, and those of its tables that `is_relevant` selects.
+    async fn judge_names(
+        &mut self,
+        sides: &Sides<'_>,
         statement: &Statement,
         is_relevant: impl Fn(&TableName) -> bool,
     ) -> Result<TrialVerdict, Failure> {
@@ -139,18 +180,55 @@ impl Trial {
                 _ => {}
             }
         }
-        Ok(TrialVerdict::Unknown)
+
+        let verdict = self.judge_calls(sides, statement, find_calls(&statement.tokens())).await?;
+        Ok(verdict.unwrap_or(TrialVerdict::Unknown))
+    }
+
+    /// Returns a verdict about the first of `calls` that works on the old side, and may not work on the new side.
+    async fn judge_calls(
+        &mut self,
+        sides: &Sides<'_>,
+        statement: &Statement,
+        calls: Vec<Call>,
+    ) -> Result<Option<TrialVerdict>, Failure> {
+        for call in calls {
+            let routine = call.routine_in(&statement.old);
+            if sides.old.has_routine(call.kind, &routine) && sides.migrates_routine(&routine) {
+                continue;
+            }
+
+            // What looks like a function may be part of the syntax, so only a procedure counts while it is hidden.
+            match find_routine(&mut self.old, sides.old, &statement.old, &call).await? {
+                Presence::Present => {}
+                Presence::Hidden
+                    if call.kind == ObjectKind::Procedure && !sides.migrates_routine(&routine) => {}
+                _ => continue,
+            }
+
+            let routine = call.routine_in(&statement.new);
+            match find_routine(&mut self.new, sides.new, &statement.new, &call).await? {
+                Presence::Absent => {
+                    let error = format!("{} {routine} does not exist", call.kind.keyword().to_lowercase());
+                    return Ok(Some(TrialVerdict::Fails(ER_SP_DOES_NOT_EXIST, error)));
+                }
+                Presence::Hidden => return Ok(Some(TrialVerdict::CallsHiddenRoutine(routine))),
+                Presence::Present | Presence::Keyword => {}
+            }
+        }
+        Ok(None)
     }
 
     /// Judges a statement that the new side has rejected.
     pub(super) async fn judge_error(
-        &self,
+        &mut self,
+        sides: &Sides<'_>,
         statement: &Statement,
         error: &ServerError,
     ) -> Result<TrialVerdict, Failure> {
         let code = error.code;
         if ACCESS_DENIED.contains(&code) {
-            return self.judge_tables(statement, |_| true).await;
+            return self.judge_names(sides, statement, |_| true).await;
         }
 
         // A server converts a literal to a column's character set, but not always a placeholder. The placeholders may
@@ -165,36 +243,65 @@ impl Trial {
                 Some(_) => {}
             }
         }
+
         let is_certain = code == ER_PARSE_ERROR || NAME_ERRORS.contains(&code);
-        let fails = match self.old.prepare(&statement.old).await? {
+        let on_old_side = self.old.prepare(&statement.old).await?;
+        let may_fail = match &on_old_side {
             None => {
                 is_certain
                     || USAGE_ERRORS.contains(&code)
                     || (statement.is_verbatim && !UNRELATED_ERRORS.contains(&code))
             }
-            // The task's account usually cannot write to the old side. That server checks the syntax before it denies
-            // access, so the statement counts as valid there, unless one of its tables is missing.
-            Some(denial) if is_certain && ACCESS_DENIED.contains(&denial.code) => {
-                !self.lacks_table_on_old_side(statement).await?
-            }
-            Some(_) => false,
+            // The task's account usually cannot write to the old side. That server has at least accepted the syntax.
+            Some(denial) if ACCESS_DENIED.contains(&denial.code) => is_certain,
+            // A restored digest can have a wrong number of values, but an error about those proves its syntax too.
+            Some(other) if other.code == ER_WRONG_VALUE_COUNT_ON_ROW => code == ER_PARSE_ERROR,
+            Some(other) if UNRELATED_ERRORS.contains(&other.code) => false,
+            Some(_) => return Ok(TrialVerdict::Stale),
         };
-        Ok(if fails {
-            TrialVerdict::Fails(code, describe_error(statement, error))
-        } else {
+
+        Ok(if !may_fail {
             TrialVerdict::Unknown
+        } else if self.has_cause_on_old_side(sides, statement, error, on_old_side.is_some()).await? {
+            TrialVerdict::Stale
+        } else {
+            TrialVerdict::Fails(code, describe_error(statement, error))
         })
     }
 
-    /// Returns whether the old side lacks one of the statement's tables. A temporary table, or a table that was dropped
-    /// after the statement ran, is missing on both sides, which is no fault of the new side.
-    async fn lacks_table_on_old_side(&self, statement: &Statement) -> Result<bool, Failure> {
+    /// Returns whether the cause of the new side's `error` exists on the old side too. Neither a denial nor a successful
+    /// PREPARE rules that out, because a server resolves some names only after the privileges, or at the execution.
+    async fn has_cause_on_old_side(
+        &mut self,
+        sides: &Sides<'_>,
+        statement: &Statement,
+        error: &ServerError,
+        is_denied: bool,
+    ) -> Result<bool, Failure> {
+        let tokens = statement.tokens();
+        if MISSING_ROUTINE.contains(&error.code)
+            && let Some(call) = find_calls(&tokens).iter().find(|call| call.is_named_in(&error.message))
+        {
+            return Ok(
+                find_routine(&mut self.old, sides.old, &statement.old, call).await? == Presence::Absent
+            );
+        }
+
+        if !is_denied {
+            return Ok(false);
+        }
+
+        // A temporary table, or a table that was dropped after the statement ran, is missing on both sides.
         for table in tables_of(statement, &statement.old) {
             if self.old.probe_table(&table).await?.is_some_and(is_missing_object_code) {
                 return Ok(true);
             }
         }
-        Ok(false)
+
+        // The account may prepare a query with the same tables and conditions.
+        let Some(sql) = lookup_query(&tokens) else { return Ok(false) };
+        let control = self.old.prepare(&SessionStatement { sql, ..statement.old.clone() }).await?;
+        Ok(error.code != ER_PARSE_ERROR && control.is_some_and(|control| control.code == error.code))
     }
 
     /// Reports a difference in the `defined` part of the results, if it lasts while neither result changes.

@@ -1,13 +1,13 @@
 //! Collects the statements to try: from stored programs, from the old side's digests, and from a query log.
 use std::collections::BTreeSet;
 
-use dm_proto::{advice::Advice, cutover::APPLICATION_CHECK as NAME, pb::LoggedStatement};
+use dm_proto::pb::LoggedStatement;
 use dm_schema::{
     SqlMode, TableName,
     lex::{Token, tokenize_or_empty},
     quote_string,
 };
-use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
+use dm_worker_db::{failure::Failure, server::ServerInfo};
 use dm_worker_objects::{Definition, MigratedObject, ObjectKind, mentions_database};
 
 use super::{
@@ -15,9 +15,8 @@ use super::{
     program::extract_statements,
     session::{SessionStatement, TrialSession},
     sides::Sides,
-    text::{is_tried, without_literals},
+    text::{is_housekeeping, is_tried, without_literals},
 };
-use crate::topology::TARGET;
 
 const DIGESTS: &str = "events_statements_summary_by_digest";
 /// A server's default number of digests.
@@ -48,10 +47,29 @@ impl Statement {
         // Only statements that can be tokenised are collected, so the result is never empty.
         tokenize_or_empty(&self.old.sql, self.lexer_mode)
     }
+
+    /// Returns whether the application has sent the statement to work with its data.
+    pub(super) fn is_application_work(&self) -> bool {
+        matches!(self.origin, Origin::Executions(_)) && !is_housekeeping(&self.tokens())
+    }
+}
+
+/// Where the application's statements come from, or why there are none.
+#[derive(Default)]
+pub(super) enum StatementSource {
+    #[default]
+    Digests,
+    DisabledDigests,
+    /// The task's account needs this statement to read the digests.
+    HiddenDigests {
+        grant: String,
+    },
+    QueryLog,
 }
 
 #[derive(Default)]
 pub(super) struct Workload {
+    pub source: StatementSource,
     pub statements: Vec<Statement>,
     /// All known executions, including those whose text is lost.
     pub executions: u64,
@@ -88,29 +106,19 @@ impl Workload {
         }
     }
 
-    /// Adds the digests whose default database is migrated, which excludes the task's own statements. Returns a line if
-    /// the server records digests, and the account cannot read them.
-    pub(super) async fn add_digests(
-        &mut self,
-        sides: &Sides<'_>,
-        old: &TrialSession,
-    ) -> Result<Option<Problem>, Failure> {
-        let server = &old.link.server;
+    /// Adds the digests whose default database is migrated. The task selects such a database only for DDL.
+    pub(super) async fn add_digests(&mut self, sides: &Sides<'_>, old: &TrialSession) -> Result<(), Failure> {
         let table = TableName::new("performance_schema", DIGESTS);
-        if !old.info.is_on("performance_schema") || sides.old.schemas.is_empty() {
-            return Ok(None);
+        if !old.info.is_on("performance_schema") {
+            self.source = StatementSource::DisabledDigests;
+            return Ok(());
         }
         if let Some(grant) = grant_digests(&old.info) {
-            let message =
-                format!("account {} cannot read the application's statements on {server}", sides.old.account);
-            return Ok(Some(
-                Problem::warning(
-                    NAME,
-                    message,
-                    Advice::pointing_to_sql(format!("Run this SQL on {server}.")),
-                )
-                .with_grants(server.scope(), [grant]),
-            ));
+            self.source = StatementSource::HiddenDigests { grant };
+            return Ok(());
+        }
+        if sides.old.schemas.is_empty() {
+            return Ok(());
         }
 
         let sample = if old.info.is_mysql_since([8, 0, 3]) { "QUERY_SAMPLE_TEXT" } else { "''" };
@@ -131,17 +139,18 @@ impl Workload {
             let is_verbatim = sample.is_some();
             let sql = sample.or_else(|| restore_statement(&digest)).unwrap_or_default();
 
-            // The target's digests include the SET statements with which the load and the stream have prepared their
-            // sessions for DDL. They are not the application's, so they are skipped.
-            let is_session_setup = sides.channel.from == TARGET && digest.starts_with("SET ");
+            // A digest does not show who has sent it, so on a server that a task has written to, all statements of the
+            // kind that surrounds the task's DDL are skipped.
+            let may_be_ours =
+                sides.was_replicated_to && is_housekeeping(&tokenize_or_empty(&digest, SqlMode::default()));
             if !is_own_statement(&digest)
-                && !is_session_setup
+                && !may_be_ours
                 && !mentions_database(&digest, &sides.channel.subtask.meta_schema)
             {
                 self.add_executions(sides, Some(database), sql, count, is_verbatim)?;
             }
         }
-        Ok(None)
+        Ok(())
     }
 
     pub(super) fn add_logged(&mut self, sides: &Sides<'_>, logged: &LoggedStatement) -> Result<(), Failure> {
@@ -152,7 +161,9 @@ impl Workload {
         let database = schemas.get(&logged.database).or(only).cloned();
         let is_relevant =
             database.is_some() || schemas.iter().any(|schema| mentions_database(&logged.sql, schema));
-        let is_own = logged.user == sides.old.account.user && logged.database.is_empty();
+        let is_own = logged.user == sides.old.account.user
+            && (logged.database.is_empty()
+                || is_housekeeping(&tokenize_or_empty(&logged.sql, SqlMode::default())));
         if is_relevant && !is_own && !is_own_statement(&logged.sql) {
             self.add_executions(sides, database, logged.sql.clone(), logged.count, true)?;
         }
@@ -209,8 +220,9 @@ impl Workload {
     }
 }
 
-/// Recognises the statements that an earlier check has sent along with its trials, so that they are skipped. The
-/// application's statements of this kind are skipped too. They depend on their values, which a digest lacks.
+/// Recognises the statements of an earlier check, or of an earlier migration to the server, so that they are skipped.
+/// The application's statements of this kind are skipped too. They depend on their values, which a digest lacks, or on
+/// a table that may be gone.
 fn is_own_statement(text: &str) -> bool {
     [
         "SET @? =",
@@ -219,6 +231,7 @@ fn is_own_statement(text: &str) -> bool {
         "SET SESSION TRANSACTION READ",
         "DO `SETVAL`",
         "DO SETVAL",
+        "SHOW CREATE ",
     ]
     .iter()
     .any(|start| text.starts_with(start))
