@@ -278,5 +278,6 @@ fn binlog_subcommand(kind: OperatorKind) -> &'static str {
         OperatorKind::OperatorReplace => "replace",
         OperatorKind::OperatorInject => "inject",
         OperatorKind::OperatorOverwrite => "overwrite",
+        OperatorKind::OperatorSkipStatements => "skip-statements",
     }
 }

@@ -317,6 +317,11 @@ pub enum BinlogCommand {
         /// Name of the task, or its file
         task: String,
     },
+    /// Skip every change that the source has so far logged as a statement instead of rows; blocks the switch until all tables are verified
+    SkipStatements {
+        /// Name of the task, or its file
+        task: String,
+    },
     /// Execute the given DDL statements instead of the event
     Replace {
         /// Name of the task, or its file

@@ -1,4 +1,4 @@
-//! `binlog show, skip, overwrite, replace, inject, revert, list`, and `handle-error`.
+//! `binlog show, skip, skip-statements, overwrite, replace, inject, revert, list`, and `handle-error`.
 
 use super::{overview::unsupported_command_error, sql_statements::split_statements};
 use crate::{
@@ -30,6 +30,7 @@ pub(super) async fn run_binlog(
         }
         BinlogCommand::Overwrite { task } => (ErrorOp::Overwrite, task, Vec::new()),
         BinlogCommand::Skip { task } => (ErrorOp::Skip, task, Vec::new()),
+        BinlogCommand::SkipStatements { task } => (ErrorOp::SkipStatements, task, Vec::new()),
         BinlogCommand::Replace { task, sql } => (ErrorOp::Replace, task, sql),
         BinlogCommand::Inject { task, sql } => (ErrorOp::Inject, task, sql),
         BinlogCommand::Revert { task, more: _ } => (ErrorOp::Revert, task, Vec::new()),

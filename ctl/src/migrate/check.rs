@@ -48,6 +48,7 @@ impl Migration {
             line.instruction = format!("{} {}", line.instruction, self.start_over_with_other_rules(is_new));
         }
         let blockers = self.report_problems(&problems);
+        self.save_scripts(&problems);
         if has_changed_rules && !is_new {
             self.print_data_dir();
         }
@@ -152,7 +153,8 @@ fn find_problems(
     let lacks_grants =
         response.lines.iter().any(|line| line.name == "target_privilege" && !line.grants.is_empty());
     for line in &response.lines {
-        if line.state() == CheckState::Success && !line.is_consequence {
+        let says_what_is_unseen = line.name == "statement_sessions" && !line.message.is_empty();
+        if line.state() == CheckState::Success && !line.is_consequence && !says_what_is_unseen {
             continue;
         }
 

@@ -23,6 +23,9 @@ use crate::{
 /// A longer conversion goes into a file.
 const MAX_PRINTED_STATEMENTS: usize = 12;
 
+/// The warning about what the conversion breaks, which is printed below its statements.
+const CONVERSION_WARNING: &str = "cutover_conversion";
+
 fn is_blocker(line: &CheckLine) -> bool {
     line.state() == CheckState::Failure
 }
@@ -64,6 +67,10 @@ impl Migration {
         let conversion =
             Vec::from_iter(problems.iter().flat_map(|line| &line.conversion).map(|sql| format!("{sql};")));
         self.report_conversion(&conversion);
+        for line in problems.iter().filter(|line| line.name == CONVERSION_WARNING) {
+            self.console.entry(Tone::Warning, "Warning", &line.message);
+            self.console.detail(&line.instruction);
+        }
         self.record("conversion", json!(conversion));
         self.record("grants", grants);
         self.record("scripts", scripts);
@@ -103,6 +110,7 @@ impl Migration {
         let mut printed = BTreeSet::new();
         for line in problems {
             if is_postponed(line)
+                || line.name == CONVERSION_WARNING
                 || repeats_blocker(line)
                 || (merges_grants && !line.grants.is_empty())
                 || !printed.insert(&line.message)
@@ -234,7 +242,7 @@ impl Migration {
     }
 
     /// Returns the migration's data directory, even if this run uses a temporary one or a cluster.
-    fn lasting_directory(&self) -> Result<DataDir, Error> {
+    pub(super) fn lasting_directory(&self) -> Result<DataDir, Error> {
         match &self.context.data_dir {
             Some(path) => DataDir::new(path),
             None => DataDir::default_for(&self.plan.identity()),

@@ -1,8 +1,80 @@
-//! Combines the remedies of all problems into one script for each server.
+//! Combines the remedies of all problems into one script for each server, and saves it.
 
+use super::migration::Migration;
 use super::server::Side;
+use crate::private_cluster::DataDir;
+use crate::terminal::Tone;
+use dm_proto::error::{Error, shell_word};
 use dm_proto::pb::{CheckLine, MissingGrant, ServerFacts};
+use serde_json::json;
 use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+/// Stands for a password that only the user knows.
+const PASSWORD_PLACEHOLDER: &str = "'<password>'";
+
+impl Migration {
+    /// Saves the script of each server for its administrator, and prints the paths. A failure is only a warning,
+    /// because the scripts have been printed.
+    pub(super) fn save_scripts(&mut self, problems: &[CheckLine]) {
+        let mut files = json!({});
+        let mut paths = Vec::new();
+        for side in [Side::Source, Side::Target] {
+            let script = build_script(problems, side);
+            if script.is_empty() {
+                continue;
+            }
+            // Run unedited, a file would make the placeholder the password. Without that statement, the GRANT that
+            // follows could create the account with no password at all.
+            if script.iter().any(|line| line.contains(PASSWORD_PLACEHOLDER)) {
+                let text =
+                    format!("the script for the {} is not saved, because it needs passwords", side.name());
+                self.console.entry(Tone::Strong, "Note", &text);
+                continue;
+            }
+
+            let server = if side == Side::Source { &self.plan.source } else { &self.plan.target };
+            let heading = format!("-- Run as an administrator on the {} {}.", side.name(), server.address());
+            let text = format!("{heading}\nSET NAMES utf8mb4;\n{}", script.join("\n"));
+            match self.lasting_directory().and_then(|directory| save_new(&directory, side.name(), &text)) {
+                Ok(path) => {
+                    let path = path.to_string_lossy().into_owned();
+                    files[side.name()] = json!(path);
+                    paths.push(path);
+                }
+                Err(error) => {
+                    let text = format!("the script for the {} is not saved: {error}", side.name());
+                    self.console.entry(Tone::Warning, "Warning", &text);
+                }
+            }
+        }
+
+        if !paths.is_empty() {
+            self.console.entry(Tone::Strong, "Saved", "each script in:");
+        }
+        for path in &paths {
+            self.console.command(&shell_word(path));
+        }
+        self.record("scriptFiles", files);
+    }
+}
+
+/// Saves `text` under the first name that is free, or that already has this text. The directory may be the user's, who
+/// may also have edited an earlier script.
+fn save_new(directory: &DataDir, stem: &str, text: &str) -> Result<PathBuf, Error> {
+    let mut name = format!("{stem}.sql");
+    for number in 2_u64.. {
+        let path = directory.path().join(&name);
+        if path.symlink_metadata().is_err() {
+            break;
+        }
+        if path.is_file() && std::fs::read_to_string(&path).is_ok_and(|saved| saved.trim_end() == text) {
+            return Ok(path);
+        }
+        name = format!("{stem}-{number}.sql");
+    }
+    directory.save(&name, text)
+}
 
 /// Returns the GRANT statements that the task's account lacks on one server.
 pub(super) fn missing_grants(problems: &[CheckLine], side: Side) -> Vec<String> {

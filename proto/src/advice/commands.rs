@@ -8,6 +8,10 @@ use super::Advice;
 const SUBTASK_COMMANDS: [&str; 6] =
     ["resume-task", "pause-task", "binlog skip", "binlog overwrite", "binlog revert", "binlog list"];
 
+/// The commands that default to the event at which the subtask has stopped.
+const EVENT_COMMANDS: [&str; 3] = ["binlog skip", "binlog overwrite", "binlog revert"];
+const POSITION_FLAG: &str = " -b ";
+
 /// The other dmctl commands that take a task name.
 const TASK_COMMANDS: [&str; 7] = [
     "stop-task",
@@ -58,7 +62,7 @@ pub(super) struct Command {
 /// What a command lacks.
 #[derive(Clone, Copy)]
 enum Missing {
-    /// The task's name and `-s SOURCE`, at the end.
+    /// The task's name and `-s SOURCE`, at the end or before the position.
     Subtask,
     /// The task's name, at the end.
     Task,
@@ -100,7 +104,10 @@ impl Command {
         let source_flag = source.as_ref().map(|source| format!(" -s {source}")).unwrap_or_default();
 
         let arguments = match self.missing? {
-            Missing::Subtask => format!("{arguments} {name}{source_flag}"),
+            Missing::Subtask => {
+                let (verb, position) = split_position(arguments);
+                format!("{verb} {name}{source_flag}{position}")
+            }
             Missing::Task => format!("{arguments} {name}"),
             Missing::TaskBeforeFlags => {
                 let (verb, flags) = split_flags(arguments);
@@ -111,6 +118,15 @@ impl Command {
             Missing::SourcePlaceholder => arguments.replace("SOURCE", &source?),
         };
         Some(Self { quoted: format!("`dmctl {arguments}`"), missing: None })
+    }
+
+    /// Returns the command for the event at `position`, or `None` if it stays as it is.
+    pub(super) fn at_position(&self, position: &str) -> Option<Self> {
+        if !EVENT_COMMANDS.contains(&self.arguments()) {
+            return None;
+        }
+        let quoted = format!("`{}{POSITION_FLAG}{}`", self.line(), shell_word(position));
+        Some(Self { quoted, missing: self.missing })
     }
 
     /// Returns the command without its backticks.
@@ -129,7 +145,7 @@ impl Command {
 
         if arguments.starts_with("binlog-schema update TASK ") {
             Some(Missing::TaskPlaceholder)
-        } else if SUBTASK_COMMANDS.contains(&arguments) {
+        } else if SUBTASK_COMMANDS.contains(&split_position(arguments).0) {
             Some(Missing::Subtask)
         } else if TASK_COMMANDS.contains(&arguments) {
             Some(Missing::Task)
@@ -148,6 +164,11 @@ impl Command {
 /// Splits a command before its first long flag.
 fn split_flags(command: &str) -> (&str, &str) {
     command.split_at(command.find(" --").unwrap_or(command.len()))
+}
+
+/// Splits a command before its binlog position.
+fn split_position(command: &str) -> (&str, &str) {
+    command.split_at(command.find(POSITION_FLAG).unwrap_or(command.len()))
 }
 
 /// Returns whether `command` is `start-task` without a task file.
@@ -175,6 +196,16 @@ mod tests {
             with_task("`resume-task`, `start-task`", "a b"),
             "`dmctl resume-task 'a b'`, `dmctl start-task 'a b.yaml'`"
         );
+    }
+
+    #[test]
+    fn only_the_commands_for_one_event_get_its_position() {
+        let advice = Advice::from("`binlog skip`, `resume-task`, `dmctl binlog skip t -b b.2:9`");
+        let advice = advice.at_position("b.1:4").at_position("b.1:5");
+        let complete =
+            "`dmctl binlog skip t -s s -b b.1:4`, `dmctl resume-task t -s s`, `dmctl binlog skip t -b b.2:9`";
+        assert_eq!(String::from(advice.for_subtask("t", "s")), complete);
+        assert_eq!(with_subtask(&advice, "t", "s"), complete, "the text alone");
     }
 
     #[test]

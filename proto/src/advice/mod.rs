@@ -138,6 +138,16 @@ impl Advice {
         self.complete_commands(task, Some(source))
     }
 
+    /// Adds `FILE:POS` to the commands for the event that has failed. Without it, they work only while the worker reports
+    /// that event, which a worker that has just started does not.
+    #[must_use]
+    pub fn at_position(&self, position: &str) -> Self {
+        self.replace_parts(&|part| match part {
+            Part::Command(command) => Some(Part::Command(command.at_position(position)?).into()),
+            _ => None,
+        })
+    }
+
     /// Names the servers by their addresses. The target of a reverse task is what its operator calls the source, so
     /// after a switch these words would send a command to the wrong server.
     #[must_use]

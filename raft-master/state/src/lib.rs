@@ -47,7 +47,7 @@ pub use holds::{HOLDS_SINCE, judge_subtask};
 pub use image::{FORMAT, RestoreError, decode, encode, restore};
 pub use incompatible::Incompatible;
 pub use liveness::{Condition, Liveness, WorkerLiveness};
-pub use operators::{MAX_OPERATORS, MAX_STATEMENTS, Operators};
+pub use operators::{MAX_OPERATORS, MAX_STATEMENTS, Operators, STATEMENT_SKIPS_SINCE};
 pub use outcome::{code, command, done, refused};
 pub use password_change::{FileOwner, LoginFiles, PASSWORD_CHANGES_SINCE};
 pub use plan::plan;

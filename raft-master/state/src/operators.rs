@@ -1,6 +1,8 @@
 //! Binlog operators (`dmctl binlog`), which skip or replace a single binlog event or inject statements at it.
 use dm_proto::worker::{ErrorOperator, OperatorKind};
 
+/// The cluster version from which `binlog skip-statements` is available.
+pub const STATEMENT_SKIPS_SINCE: u64 = 14;
 /// Maximum number of statements for one event. A worker numbers them in one byte.
 pub const MAX_STATEMENTS: usize = 255;
 /// Maximum number of pending binlog operators per subtask.

@@ -16,7 +16,7 @@
 /// | 11 | forced switches, accepted risks, write barriers |
 /// | 12 | the history of the log, retirement, initial stages |
 /// | 13 | rotation of the secret key |
-/// | 14 | holds of restored subtasks and cutovers, changes of passwords, revoked keys |
+/// | 14 | holds of restored subtasks and cutovers, changes of passwords, revoked keys, `binlog skip-statements` |
 pub const CLUSTER_VERSION: u64 = 14;
 
 /// Returns the newest version of the command set that this program can apply.

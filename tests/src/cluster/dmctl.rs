@@ -110,6 +110,8 @@ impl Cluster {
     ) -> Result<DmctlOutput> {
         let (program, prefix) = words.split_first().context("no command")?;
         let mut command = isolated_command(program);
+        // `migrate` saves its scripts in the user's state directory, even with a cluster.
+        command.env("XDG_STATE_HOME", self.dir());
         command.args(prefix).arg(format!("--master-addr={masters}"));
         command.args(args.iter().map(AsRef::as_ref)).stdin(Stdio::null()).kill_on_drop(true);
         let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await;

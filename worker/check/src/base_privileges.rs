@@ -53,26 +53,41 @@ pub(crate) fn check_source_privileges(
 
     let loads = subtask.is_some_and(|s| s.task_mode != TaskMode::Incremental);
     let item = if loads { "dump_privilege" } else { "select_privilege" };
-    if grants.has_anywhere(&["SELECT"]) {
+    let schemas: BTreeSet<String> = subtask.into_iter().flat_map(named_schemas).cloned().collect();
+    if grants.has_anywhere(&["SELECT"]) || schemas.iter().any(|schema| grants.reads_from(schema)) {
         return items.pass(item);
     }
 
-    let mut needed = vec![Capability::ReadRows, Capability::ListPrograms];
-    let selects = |group| subtask.is_some_and(|subtask| subtask.objects.contains(&group));
-    if selects(ObjectGroup::Views) {
-        needed.push(Capability::ReadViews);
-    }
-    let schemas = subtask.into_iter().flat_map(named_schemas).cloned().collect();
-    let mut statements = grant_statements(grants, &source.privileges_for_all(&needed), &schemas);
-    if selects(ObjectGroup::Routines) {
-        statements.push(source.grant_routine_bodies());
-    }
-
+    let statements = reading_grants(subtask, source, &schemas);
     if !loads && source.grants.lacks_select() && subtask.is_none_or(|subtask| subtask.objects.is_empty()) {
         return items.warn_about(item, &lacking(WITHOUT_SELECT, statements));
     }
     let failure = lacking("SELECT on the migrated schemas", statements);
     items.fail_unless_role_grants(item, grants, failure);
+}
+
+/// Returns the statements that let the source's account copy `schemas`. Without a task, they suffice for any task.
+fn reading_grants(
+    subtask: Option<&SubtaskConfig>,
+    source: &ServerInfo,
+    schemas: &BTreeSet<String>,
+) -> Vec<String> {
+    let mut needed = vec![Capability::ReadRows, Capability::ListPrograms];
+    if subtask.is_none_or(|subtask| subtask.objects.contains(&ObjectGroup::Views)) {
+        needed.push(Capability::ReadViews);
+    }
+    // The account cannot see yet whether a table is non-transactional.
+    if subtask.is_none_or(|subtask| subtask.task_mode != TaskMode::Incremental || subtask.is_from_migrate) {
+        needed.push(Capability::LockTables);
+    }
+
+    let mut statements = grant_statements(&source.grants, &source.privileges_for_all(&needed), schemas);
+    if subtask.is_some_and(|subtask| subtask.objects.contains(&ObjectGroup::Routines))
+        && !source.reads_routine_bodies()
+    {
+        statements.push(source.grant_routine_bodies());
+    }
+    statements
 }
 
 /// Fails the item if the target account cannot write anywhere. Only warns if it lacks privileges for DDL or on
@@ -119,7 +134,7 @@ pub(crate) fn check_target_privileges(subtask: &SubtaskConfig, target: &ServerIn
     }
 }
 
-/// Asks for what `migrate --objects all` usually needs, while the accounts cannot see the schema and its users. That saves
+/// Asks for what the selected objects usually need, while the accounts cannot see the schema and its users. That saves
 /// the administrator a second round. Once they can see, the other checks require only what is really needed.
 pub(crate) fn anticipate_privileges(
     subtask: &SubtaskConfig,
@@ -127,28 +142,36 @@ pub(crate) fn anticipate_privileges(
     target: &ServerInfo,
     items: &mut CheckItems,
 ) {
-    if !subtask.is_from_migrate || !subtask.objects.contains(&ObjectGroup::Accounts) {
+    let hidden: BTreeSet<String> =
+        named_schemas(subtask).filter(|schema| !source.grants.reads_from(schema)).cloned().collect();
+    let reads_nothing = !source.grants.has_anywhere(&["SELECT"])
+        && named_schemas(subtask).all(|schema| hidden.contains(schema));
+    // A task that only replicates can do without SELECT.
+    let needs_rows = subtask.is_from_migrate || subtask.task_mode != TaskMode::Incremental;
+    let is_blind = needs_rows && (reads_nothing || !hidden.is_empty());
+    let is_target_new = !target.grants.has_on_schema(&subtask.meta_schema, &["CREATE"]);
+    // Accounts that can already run the task may have narrower grants on purpose, which deserves no warning.
+    if !subtask.is_from_migrate && !is_blind && !is_target_new {
         return;
     }
 
     let can_select = |server: &ServerInfo, schema: &str| server.grants.has_on_schema(schema, &["SELECT"]);
     let mut on_source = MissingPrivileges::new(source);
     let mut on_target = MissingPrivileges::new(target);
+    let mut source_statements = Vec::new();
     let mut statements = Vec::new();
 
-    if !source.grants.has_anywhere(&["SELECT"]) {
-        for schema in named_schemas(subtask) {
-            on_source.require_on(Capability::LockTables, &TableName::schema_only(schema));
-        }
-        if subtask.objects.len() > 1 {
-            on_target.anticipate_programs();
-            if target.is_mysql_since([8, 0, 20]) && target.can_obtain(Capability::ReadRoutineBodies) {
-                statements.push(target.grant_routine_bodies());
-            }
-        }
+    // `check_source_privileges` has advised an account that can read nothing.
+    if is_blind && !reads_nothing {
+        source_statements = reading_grants(Some(subtask), source, &hidden);
+    }
+    if is_blind && subtask.objects.iter().any(|group| *group != ObjectGroup::Accounts) {
+        on_target.anticipate_programs();
+        statements.extend(definer_grants(subtask, target));
     }
 
-    if !can_select(source, "mysql") || !can_select(target, "mysql") {
+    let sees_accounts = can_select(source, "mysql") && can_select(target, "mysql");
+    if subtask.objects.contains(&ObjectGroup::Accounts) && !sees_accounts {
         on_target.require(Capability::LockAccounts);
         for missing in [&mut on_source, &mut on_target] {
             missing.require_on(Capability::ReadRows, &TableName::schema_only("mysql"));
@@ -164,8 +187,30 @@ pub(crate) fn anticipate_privileges(
     }
 
     statements.extend(on_target.into_statements());
-    advise_further_grants(Scope::Upstream, on_source.into_statements(), items);
+    source_statements.extend(on_source.into_statements());
+    advise_further_grants(Scope::Upstream, source_statements, items);
     advise_further_grants(Scope::Downstream, statements, items);
+}
+
+/// Returns the statements that let the target's account find other definers, and read their routines back.
+fn definer_grants(subtask: &SubtaskConfig, target: &ServerInfo) -> Vec<String> {
+    let mut statements = Vec::new();
+    if target.is_mysql_since([8, 0, 20]) && target.can_obtain(Capability::ReadRoutineBodies) {
+        statements.push(target.grant_routine_bodies());
+    }
+    // Copying accounts needs SELECT on all of `mysql`, which includes the tables below.
+    if target.is_tidb() || subtask.objects.contains(&ObjectGroup::Accounts) {
+        return statements;
+    }
+
+    if !target.grants.has_on_table(&TableName::new("mysql", "user"), &["SELECT"]) {
+        statements.push(format!("GRANT SELECT (User, Host) ON mysql.user TO {}", target.grants.account()));
+    }
+    let has_proc_table = !target.is_mysql_since([8]);
+    if has_proc_table && subtask.objects.contains(&ObjectGroup::Routines) && !target.reads_routine_bodies() {
+        statements.push(target.grant_routine_bodies());
+    }
+    statements
 }
 
 /// Returns the GRANT that lets the target's account pass on what ALL includes on `schema`.

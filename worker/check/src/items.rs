@@ -5,7 +5,7 @@ use dm_proto::{
     advice::Advice,
     error::Scope,
     pb::ServerFacts,
-    worker::{CheckResponse, ShardCounter, ShardDefinition},
+    worker::{CheckResponse, CheckedBinlogEnd, ShardCounter, ShardDefinition},
 };
 use dm_worker_db::{
     failure::Failure,
@@ -34,6 +34,7 @@ pub(crate) struct CheckItems {
     shards: Vec<ShardDefinition>,
     /// The AUTO_INCREMENT keys of shards, which the leader compares with those of the other sources.
     pub counters: Vec<ShardCounter>,
+    pub binlog_end: Option<CheckedBinlogEnd>,
 }
 
 impl CheckItems {
@@ -141,6 +142,7 @@ impl CheckItems {
             source: self.source,
             shards: self.shards,
             counters: self.counters,
+            binlog_end: self.binlog_end,
         }
     }
 

@@ -22,9 +22,9 @@ use crate::{
     connections::{check_free_connections, source_connections_needed, target_connections_needed},
     context::{CheckContext, ConnectedServer, Servers},
     deep_cascades, definitions, estimate, expressions, hazards, ignored,
-    items::{CheckItems, PRE_CHECK_TIMEOUT, TARGET_COLUMNS},
+    items::{CheckItems, PRE_CHECK_TIMEOUT, SOURCE_CONNECTION, TARGET_COLUMNS},
     json_types, long_snapshots, loops, profile, server_uuid, session, source, source_history, start_point,
-    tables, target, target_rows,
+    statement_sessions, tables, target, target_rows,
     task_file::parse_subtasks,
     transform, truncated_scans, untried_statements,
 };
@@ -80,6 +80,12 @@ async fn run_all_checks(
         Ok(config) => config,
         Err(error) => return items.fail("source_config", &error.into()),
     };
+    if request.reads_binlog_end {
+        if let Err(failure) = Box::pin(source::read_row_binlog_end(&source_config, items)).await {
+            items.fail(SOURCE_CONNECTION, &failure);
+        }
+        return;
+    }
     if request.task_config.is_empty() {
         return check_source_without_task(request, &source_config, items).await;
     }
@@ -316,6 +322,9 @@ async fn check_server_pair(context: &mut CheckContext<'_>, depth: Depth, items: 
     if is_new && subtask.task_mode.syncs() {
         clusters::check_source_locks(source, items);
         items.list_mut().extend(untried_statements::check_digests(subtask, source));
+        if depth == Depth::SampleRows {
+            Box::pin(statement_sessions::check_statement_sessions(context, items)).await;
+        }
     }
     items.list_mut().extend(server_uuid::check_server_uuid(source_config, subtask, source, target, is_new));
 }

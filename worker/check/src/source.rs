@@ -4,6 +4,7 @@ use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskMode},
     error::{Code, Scope},
     pb::ServerFacts,
+    worker::CheckedBinlogEnd,
 };
 use dm_worker_core::guards::roles;
 use dm_worker_db::{
@@ -79,6 +80,28 @@ pub(crate) async fn check_source(
     Some(ConnectedServer { conn, info: identity })
 }
 
+/// Records the end of the source's binlog for `binlog skip-statements`. Fails if later sessions would log statements too.
+pub(crate) async fn read_row_binlog_end(
+    source: &SourceConfig,
+    items: &mut CheckItems,
+) -> Result<(), Failure> {
+    credentials::prefetch(&source.from).await;
+    let mut conn = source::connect(source).await?;
+    let identity = ServerInfo::of_source(&mut conn).await?;
+    if !logs_rows(&identity) {
+        let message = format!("binlog_format is {}, and should be ROW", identity.variable("binlog_format"));
+        return Err(source_check_failure(
+            message,
+            &session_default_advice(&identity, "binlog_format", "ROW"),
+        ));
+    }
+
+    let end = source::read_source_end(&mut conn, &identity).await?;
+    items.binlog_end =
+        Some(CheckedBinlogEnd { server: end.server, file: end.position.file, pos: end.position.pos });
+    Ok(())
+}
+
 /// The variables that a script of `dmctl migrate` may change. `--finish` advises restoring them.
 const ADVISED_SETTINGS: [&str; 6] = [
     "log_bin",
@@ -116,7 +139,7 @@ fn listing_grant(identity: &ServerInfo) -> String {
     grants.grant_globally(&["SHOW DATABASES"])
 }
 
-fn logs_rows(identity: &ServerInfo) -> bool {
+pub(crate) fn logs_rows(identity: &ServerInfo) -> bool {
     // A server without this variable supports only ROW.
     let format = identity.variable("binlog_format");
     format.is_empty() || format.eq_ignore_ascii_case("ROW")

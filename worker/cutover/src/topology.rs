@@ -192,9 +192,9 @@ impl Topology {
         self.forward.iter().any(|channel| channel.subtask.objects.contains(&group))
     }
 
-    /// Returns whether `migrate --objects all` asks for the privileges that stored programs need, before it can see any.
+    /// Returns whether `migrate` asks for the privileges that stored programs need, before it can see any.
     pub(crate) fn anticipates_programs(&self) -> bool {
-        self.is_before_copy && self.selects(ObjectGroup::Accounts) && self.selects(ObjectGroup::Triggers)
+        self.is_before_copy && self.selects(ObjectGroup::Triggers)
     }
 
     /// Returns which objects the new side may lack.

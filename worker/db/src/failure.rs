@@ -233,9 +233,10 @@ impl Failure {
         Self { tables: Some(Box::new((fault, tables))), ..self }
     }
 
-    /// Sets the binlog position of the transaction that caused the failure.
+    /// Sets the binlog position of the transaction that caused the failure, and adds it to the advised commands.
     #[must_use]
     pub fn at(mut self, at: StopPoint) -> Self {
+        self.error.workaround = self.error.workaround.at_position(&format!("{}:{}", at.file, at.pos));
         self.stop_point = Some(Box::new(at));
         self
     }

@@ -26,6 +26,10 @@ pub struct Grants {
     tables: Vec<(TableName, Privileges)>,
     /// Partial revokes of global privileges, by database name.
     revoked: Vec<(String, Privileges)>,
+    /// The database-level and table-level grants to MariaDB's PUBLIC, which has `test` on a new server. They apply to
+    /// the account, but do not show that anybody has prepared it for a task, and cannot be revoked from it.
+    public_databases: Vec<(String, Privileges)>,
+    public_tables: Vec<(TableName, Privileges)>,
     has_roles: bool,
     pub(crate) names: NameMatching,
 }
@@ -63,7 +67,6 @@ impl Grants {
             return;
         }
 
-        self.has_roles |= grantee.first().is_some_and(|name| name.is_word("PUBLIC"));
         if self.account.is_empty()
             && let [user, at, host, ..] = grantee
             && at.is_punct('@')
@@ -78,12 +81,17 @@ impl Grants {
         if grantee.windows(2).any(|pair| pair[0].is_word("GRANT") && pair[1].is_word("OPTION")) {
             privileges.insert("GRANT OPTION".to_owned());
         }
+
+        let is_public = grantee.first().is_some_and(|name| name.is_word("PUBLIC"));
+        let (databases, tables) = if is_public {
+            (&mut self.public_databases, &mut self.public_tables)
+        } else {
+            (&mut self.databases, &mut self.tables)
+        };
         match (verb.is_word("GRANT"), schema.identifier(), table.identifier()) {
             (true, None, _) => self.global.extend(privileges),
-            (true, Some(schema), None) => self.databases.push((schema.into_owned(), privileges)),
-            (true, Some(schema), Some(table)) => {
-                self.tables.push((TableName::new(schema, table), privileges))
-            }
+            (true, Some(schema), None) => databases.push((schema.into_owned(), privileges)),
+            (true, Some(schema), Some(table)) => tables.push((TableName::new(schema, table), privileges)),
             (false, Some(schema), None) => self.revoked.push((schema.into_owned(), privileges)),
             (false, ..) => {}
         }
@@ -99,16 +107,30 @@ impl Grants {
         includes_any(&self.global, names)
     }
 
-    /// Returns whether one of these privileges is granted globally, or on any database or table.
+    /// Returns whether one of these privileges is granted globally, or to the account or its roles on any database or
+    /// table.
     pub fn has_anywhere(&self, names: &[&str]) -> bool {
         self.has_global(names)
             || self.databases.iter().any(|(_, privileges)| includes_any(privileges, names))
             || self.tables.iter().any(|(_, privileges)| includes_any(privileges, names))
     }
 
+    /// Returns whether the account can read at least one table of a database.
+    pub fn reads_from(&self, schema: &str) -> bool {
+        let mut tables = self.tables.iter().chain(&self.public_tables);
+        self.has_on_schema(schema, &["SELECT"])
+            || tables.any(|(name, privileges)| {
+                self.names.equal(&name.schema, schema) && includes_any(privileges, &["SELECT"])
+            })
+    }
+
     /// Returns whether the account can read the binlog but no table, so that the catalog shows it nothing.
     pub fn lacks_select(&self) -> bool {
-        !self.has_anywhere(&["SELECT"]) && !self.has_roles() && self.has_global(&["REPLICATION SLAVE"])
+        let has_public_grants = !self.public_databases.is_empty() || !self.public_tables.is_empty();
+        !self.has_anywhere(&["SELECT"])
+            && !self.has_roles()
+            && !has_public_grants
+            && self.has_global(&["REPLICATION SLAVE"])
     }
 
     /// Returns whether one of these privileges applies to everything in a database.
@@ -122,8 +144,13 @@ impl Grants {
             return true;
         }
 
-        let matching: Vec<(usize, &Privileges)> = self
-            .databases
+        self.applies_to_schema(&self.databases, schema, names)
+            || self.applies_to_schema(&self.public_databases, schema, names)
+    }
+
+    /// Returns whether the database-level `grants` give one of these privileges on a database.
+    fn applies_to_schema(&self, grants: &[(String, Privileges)], schema: &str, names: &[&str]) -> bool {
+        let matching: Vec<(usize, &Privileges)> = grants
             .iter()
             .filter_map(|(pattern, privileges)| Some((self.names.specificity(pattern, schema)?, privileges)))
             .collect();
@@ -138,7 +165,7 @@ impl Grants {
     /// Returns whether one of these privileges applies to all columns of a table.
     pub fn has_on_table(&self, table: &TableName, names: &[&str]) -> bool {
         self.has_on_schema(&table.schema, names)
-            || self.tables.iter().any(|(name, privileges)| {
+            || self.tables.iter().chain(&self.public_tables).any(|(name, privileges)| {
                 self.names.equal(&name.table, &table.table)
                     && self.names.equal(&name.schema, &table.schema)
                     && includes_any(privileges, names)
@@ -150,7 +177,8 @@ impl Grants {
     pub fn can_select(&self, table: &TableName, case_sensitive: bool) -> bool {
         let lower = |name: &TableName| name.quoted().to_lowercase();
         let is_other_spelling = |name: &&TableName| !case_sensitive && lower(name) == lower(table);
-        let spellings = self.tables.iter().map(|(name, _)| name).filter(is_other_spelling);
+        let spellings =
+            self.tables.iter().chain(&self.public_tables).map(|(name, _)| name).filter(is_other_spelling);
         spellings.chain([table]).any(|name| self.has_on_table(name, &["SELECT"]))
     }
 
@@ -215,7 +243,7 @@ impl Grants {
         let is_repeated = |name: &str| {
             exact.is_none()
                 && !is_system_schema(schema)
-                && self.has_on_schema(schema, &[name])
+                && self.applies_to_schema(&self.databases, schema, &[name])
                 && !self.has_global(&[name])
         };
 
@@ -349,6 +377,16 @@ mod tests {
         let root = Grants::parse(["GRANT ALL PRIVILEGES ON *.* TO `root`@`localhost`"].into_iter());
         assert!(root.has_global(&["RELOAD"]));
         assert!(Grants::parse(["GRANT `r`@`%` TO `u`@`%`"].into_iter()).has_roles());
+    }
+
+    #[test]
+    fn grants_to_public_apply_but_are_not_the_accounts_own() {
+        let grants = Grants::parse(
+            ["GRANT USAGE ON *.* TO `u`@`%`", r"GRANT SELECT, INSERT ON `test\_%`.* TO PUBLIC"].into_iter(),
+        );
+        assert!(grants.reads_from("test_shop") && !grants.reads_from("shop"));
+        assert!(!grants.has_anywhere(&["SELECT"]) && !grants.has_roles());
+        assert_eq!(grants.by_level().len(), 1);
     }
 
     #[test]

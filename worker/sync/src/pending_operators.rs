@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use dm_binlog::BinlogPosition;
-use dm_proto::worker::ErrorOperator;
+use dm_proto::worker::{ErrorOperator, OperatorKind};
 use dm_target::ExecutedSet;
 use dm_worker_core::{context::SubtaskContext, desired::DesiredSubtask};
 use tokio::sync::watch;
@@ -15,12 +15,20 @@ const OPERATOR_STEP: u32 = 1 << 30;
 pub(crate) struct PendingOperators<'a> {
     context: &'a SubtaskContext,
     desired: watch::Receiver<Option<DesiredSubtask>>,
+    /// The operators that match one event.
     list: Arc<[ErrorOperator]>,
+    /// The operators of `binlog skip-statements`, whose positions are the ends of ranges.
+    statement_skips: Vec<ErrorOperator>,
 }
 
 impl<'a> PendingOperators<'a> {
     pub(crate) fn new(context: &'a SubtaskContext) -> Self {
-        let mut operators = Self { context, desired: context.desired.clone(), list: Arc::default() };
+        let mut operators = Self {
+            context,
+            desired: context.desired.clone(),
+            list: Arc::default(),
+            statement_skips: Vec::new(),
+        };
         operators.reload();
         operators
     }
@@ -30,7 +38,8 @@ impl<'a> PendingOperators<'a> {
         let list = self.desired.borrow_and_update().as_ref().map(|d| Arc::clone(&d.operators));
         // A withdrawn assignment stops the subtask. The previous list stays valid until then.
         if let Some(list) = list {
-            self.list = list;
+            self.list = without_statement_skips(&list);
+            self.statement_skips = list.iter().filter(|o| is_statement_skip(o)).cloned().collect();
         }
     }
 
@@ -50,12 +59,23 @@ impl<'a> PendingOperators<'a> {
         if !desired.has_changed() {
             return None;
         }
-        desired.as_ref().map(|desired| Arc::clone(&desired.operators))
+        desired.as_ref().map(|desired| without_statement_skips(&desired.operators))
     }
 
     /// Returns the binlog operators as of the last refresh.
     pub(crate) fn list(&self) -> &Arc<[ErrorOperator]> {
         &self.list
+    }
+
+    /// Returns the operators of `binlog skip-statements` that are not consumed yet.
+    pub(crate) fn statement_skips(&self) -> impl Iterator<Item = &ErrorOperator> {
+        self.statement_skips.iter().filter(|operator| !self.context.status.has_operator_done(operator.id))
+    }
+
+    /// Returns the position before which statement-format DML is skipped, if there is one for this server's binlog.
+    pub(crate) fn statement_skip_end(&self) -> Option<BinlogPosition> {
+        let valid = self.statement_skips().filter(|o| self.context.identity.has_binlog_of(&o.server));
+        valid.map(|operator| BinlogPosition::new(&operator.file, operator.pos)).max()
     }
 
     /// Reports to the leader that a binlog operator can be deleted, and logs the reason once.
@@ -100,6 +120,14 @@ impl<'a> PendingOperators<'a> {
             }
         }
     }
+}
+
+fn is_statement_skip(operator: &ErrorOperator) -> bool {
+    operator.kind() == OperatorKind::OperatorSkipStatements
+}
+
+fn without_statement_skips(operators: &[ErrorOperator]) -> Arc<[ErrorOperator]> {
+    operators.iter().filter(|operator| !is_statement_skip(operator)).cloned().collect()
 }
 
 /// Returns the step ordinal for the statement with index `number` of a binlog operator. It is greater than

@@ -18,6 +18,7 @@ mod mariadb_gtids;
 mod renamed_binlog;
 mod rotation;
 mod source_restarts;
+mod statement_skips;
 
 use std::{sync::Arc, time::Duration};
 
@@ -95,6 +96,8 @@ pub(crate) struct Pipeline<'a> {
     rows: RowApplier<'a>,
     ddl: DdlExecutor<'a>,
     operators: PendingOperators<'a>,
+    /// Whether this attempt has stored in the ledger that it skips statements.
+    has_stored_statement_skip: bool,
     side_effects: SideEffectGuard<'a>,
     ddl_origins: DdlOrigins,
     hold: HoldPoint<'a>,
@@ -145,6 +148,7 @@ impl<'a> Pipeline<'a> {
         let batcher = Batcher::new(target, context, resume);
         let operators = PendingOperators::new(context);
         assembler.set_operators(operators.list().clone());
+        assembler.skips_statements_before = operators.statement_skip_end();
         let source_runs = SourceRuns::new(context, start.fingerprint.as_ref());
 
         Ok(Self {
@@ -167,6 +171,7 @@ impl<'a> Pipeline<'a> {
             rows: RowApplier::new(context, metrics, start.safe_mode),
             ddl: DdlExecutor::new(context, metrics, checkpoint, recent, start.done_ddl),
             operators,
+            has_stored_statement_skip: false,
             side_effects: SideEffectGuard::new(context),
             ddl_origins: DdlOrigins::default(),
             hold: HoldPoint::new(context),
@@ -268,6 +273,10 @@ impl<'a> Pipeline<'a> {
             // in this loop yields, so they would never run.
             tokio::task::consume_budget().await;
 
+            self.refresh_operators();
+            if self.operators.statement_skips().next().is_some() {
+                Box::pin(self.end_statement_skips()).await?;
+            }
             if until.is_some_and(|until| self.has_reached(until)) {
                 return self.state.flush().await;
             }
@@ -377,11 +386,7 @@ impl<'a> Pipeline<'a> {
             return self.handle_heartbeat(file, header.log_pos.into()).await;
         }
 
-        if let Some(list) = self.operators.refresh() {
-            self.assembler.set_operators(list.clone());
-            self.operators.consume_executed(&self.target.executed());
-        }
-
+        self.refresh_operators();
         let read = match self.assembler.push_event(&mut self.decoder, &header, &event, raw) {
             Err(failure) if is_caused_by_event(&failure) && self.may_have_applied_open_transaction() => {
                 self.assembler.defer_failure(failure, &header, &event)

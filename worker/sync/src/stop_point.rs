@@ -35,7 +35,22 @@ pub(crate) fn with_stop_point(
     if must_not_skip(&failure) {
         return failure.at(stop);
     }
+
+    let failure = if failure.error.is(Code::DmlStatement) {
+        failure.edit_workaround(|advice| advice.followed_by(statement_skip_advice(context)))
+    } else {
+        failure
+    };
     failure.edit_workaround(|advice| stop.append_commands(advice, &context.task, &context.source_id)).at(stop)
+}
+
+fn statement_skip_advice(context: &SubtaskContext) -> String {
+    format!(
+        "To skip all such statements at once, close the sessions that log them, then run \
+         `dmctl binlog skip-statements {} -s {}`.",
+        shell_word(&context.task),
+        shell_word(&context.source_id)
+    )
 }
 
 /// Stores the transaction in the failure's stop point, and adds to the workaround what a skip would discard.

@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::operator_statements::checked_statements;
+use super::{operator_statements::checked_statements, skip_statements::skip_statements};
 use crate::{
     api::{
         cutover::check_versions,
@@ -60,6 +60,7 @@ async fn operate(
         ErrorOp::Replace => Some(OperatorKind::OperatorReplace),
         ErrorOp::Inject => Some(OperatorKind::OperatorInject),
         ErrorOp::Overwrite => Some(OperatorKind::OperatorOverwrite),
+        ErrorOp::SkipStatements => Some(OperatorKind::OperatorSkipStatements),
         ErrorOp::Revert => None,
         ErrorOp::List | ErrorOp::InvalidErrorOp => {
             let message = format!("op {} not supported", op.as_str_name());
@@ -71,6 +72,9 @@ async fn operate(
             task: request.task.clone(),
             ..Default::default()
         }))?;
+    }
+    if op == ErrorOp::SkipStatements {
+        return Ok(vec![skip_statements(ctx, request, &sources).await?]);
     }
     if op == ErrorOp::Overwrite {
         ctx.require_cluster_version(CUTOVERS_SINCE)?;
@@ -206,18 +210,11 @@ async fn set_operator(
         kind: kind.into(),
         file: file.clone(),
         pos,
-        gtid: gtid.clone(),
+        gtid,
         sqls: request.sqls.clone(),
+        server: String::new(),
     };
-    let set = SetOperator { task: task.clone(), source_id: source.to_owned(), operator: Some(operator) };
-    match ctx.propose(Body::SetOperator(set)).await {
-        Ok(_) => {}
-        Err(HandlerError::Refused(error)) => return Ok(source_failure(error.to_string(), source, worker)),
-        Err(problem) => return Err(problem),
-    }
-    info!(%task, %source, kind = kind.as_str_name(), %file, pos, %gtid, "set a binlog operator");
-
-    let mut response = wait_until_received(ctx, task, source, worker).await?;
+    let mut response = store_operator(ctx, task, source, worker, operator).await?;
     if kind == OperatorKind::OperatorSkip && response.result {
         let separator = if response.msg.is_empty() { "" } else { "; " };
         let contents = transaction.as_ref().map(list_changes).unwrap_or_default();
@@ -225,6 +222,27 @@ async fn set_operator(
             &format!("{separator}the skip discards the whole transaction at {file}:{pos}{contents}");
     }
     Ok(response)
+}
+
+/// Commits a binlog operator, which resumes the subtask, and waits for the worker to receive it.
+pub(super) async fn store_operator(
+    ctx: &LeaderContext,
+    task: &str,
+    source: &str,
+    worker: &str,
+    operator: ErrorOperator,
+) -> Result<CommonWorkerResponse, HandlerError> {
+    let set =
+        SetOperator { task: task.to_owned(), source_id: source.to_owned(), operator: Some(operator.clone()) };
+    match ctx.propose(Body::SetOperator(set)).await {
+        Ok(_) => {}
+        Err(HandlerError::Refused(error)) => return Ok(source_failure(error.to_string(), source, worker)),
+        Err(problem) => return Err(problem),
+    }
+
+    let ErrorOperator { file, pos, gtid, .. } = &operator;
+    info!(%task, %source, kind = operator.kind().as_str_name(), %file, pos, %gtid, "set a binlog operator");
+    wait_until_received(ctx, task, source, worker).await
 }
 
 /// Lists the changes of a transaction after a colon, if there are any.
@@ -358,6 +376,7 @@ fn operator_json(task: &str, operator: &ErrorOperator) -> serde_json::Value {
         OperatorKind::OperatorReplace => ErrorOp::Replace,
         OperatorKind::OperatorInject => ErrorOp::Inject,
         OperatorKind::OperatorOverwrite => ErrorOp::Overwrite,
+        OperatorKind::OperatorSkipStatements => ErrorOp::SkipStatements,
         OperatorKind::OperatorInvalid => ErrorOp::InvalidErrorOp,
     };
 

@@ -5,4 +5,5 @@ pub(super) mod failed_transactions;
 pub(super) mod handle_error;
 mod operator_statements;
 pub(super) mod show_locks;
+mod skip_statements;
 pub(super) mod unlock_lock;

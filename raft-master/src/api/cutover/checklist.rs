@@ -338,6 +338,7 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions)
         found_in_background,
         with_equal_rows_in_background,
         with_changed_rules,
+        with_skipped_statements,
         ..
     }) = subtask.view.verification
     else {
@@ -380,11 +381,17 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions)
         lines.push(subtask.blocker("diff", &predicate, COMPARE));
     }
 
+    if with_skipped_statements > 0 {
+        let tables = count_tables(with_skipped_statements);
+        let predicate = format!("has {tables} that no diff has verified since statements were skipped");
+        lines.push(subtask.blocker("diff", &predicate, "Make the rows equal with `dmctl diff --repair`."));
+    }
+
+    let outdated = outdated.saturating_sub(healing + with_changed_rules + with_skipped_statements);
     let never_verified = match (&subtask.inherited, &subtask.view.verification) {
         (Some(earlier), Some(tables)) => earlier.count_uncovered(tables),
         _ => never_verified,
     };
-    let outdated = outdated.saturating_sub(healing + with_changed_rules);
     for (count, problem) in [(outdated, "that may differ"), (never_verified, "that no diff has verified")] {
         if count > 0 {
             lines.push(subtask.warning("diff", &format!("has {} {problem}", count_tables(count)), COMPARE));

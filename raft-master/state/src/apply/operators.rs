@@ -21,7 +21,9 @@ pub(super) fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<r
         .map_err(|_| Incompatible::UnknownValue { field: "operator kind", value: requested.kind })?;
     let needs_statements = match kind {
         OperatorKind::OperatorInvalid => return Ok(refused(code::OPERATION_INVALID, "no kind of operator")),
-        OperatorKind::OperatorSkip | OperatorKind::OperatorOverwrite => false,
+        OperatorKind::OperatorSkip
+        | OperatorKind::OperatorOverwrite
+        | OperatorKind::OperatorSkipStatements => false,
         OperatorKind::OperatorReplace | OperatorKind::OperatorInject => true,
     };
     let has_statements = !requested.sqls.is_empty();
@@ -47,6 +49,7 @@ pub(super) fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<r
     let is_already_pending = existing.is_some_and(|o| {
         o.kind == requested.kind
             && o.sqls == requested.sqls
+            && o.server == requested.server
             && (o.gtid == requested.gtid || requested.gtid.is_empty())
     });
     if existing.is_none() && subtask.operators.len() >= MAX_OPERATORS {

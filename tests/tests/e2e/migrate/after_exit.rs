@@ -68,6 +68,34 @@ async fn printed_commands_work_without_a_running_migration() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_advised_skips_work_after_an_exit_during_the_copy() -> Result<()> {
+    const STATEMENT: &str = "UPDATE shop.orders SET note = note";
+    let user = User::new().await?;
+    let hold = user.home.path().join("private/load_window");
+    let held = hold.with_extension("held");
+    std::fs::create_dir(user.path("private"))?;
+    std::fs::write(&hold, "")?;
+    let holds = format!("RAFT_DM_HOLD_DIR={}", user.path(""));
+    let mut run = user.migrate_with(&[&holds], ["shop", ""], &["--once"])?;
+    wait_until(TIMEOUT, "the copy", async || Ok(held.exists())).await.context(run.output()?)?;
+    user.source.run(&["SET binlog_format = STATEMENT", STATEMENT, STATEMENT, STATEMENT]).await?;
+    std::fs::remove_file(&hold)?;
+
+    for verb in ["skip", "skip-statements"] {
+        run.expect(2, &["logged as a statement"]).await?;
+        let advised = format!("binlog {verb} {}", run.after(&format!("`dmctl binlog {verb} "))?);
+        let words = shlex::split(advised.split('`').next().unwrap_or_default()).context("invalid quoting")?;
+        // The worker that starts for the command never gets as far as the statement.
+        std::fs::write(&hold, "")?;
+        let mut skip =
+            user.dmctl(&[&holds, &run.after("export ")?], &Vec::from_iter(words.iter().map(String::as_str)))?;
+        ensure!(!skip.expect(0, &["\"result\": true"]).await?.contains("\"result\": false"));
+        run = user.migrate(&["--once"])?;
+    }
+    run.expect(0, &["all equal"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_revocations_spare_a_barrier_and_a_definer() -> Result<()> {
     let mut user = User::with_vendor_defaults([Server::MariaDb; 2]).await?;
     let flags = [

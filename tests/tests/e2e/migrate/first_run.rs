@@ -121,7 +121,12 @@ async fn ready_comes_from_the_checklist() -> Result<()> {
     let user = User::new().await?;
     user.source.run(&["CREATE USER app IDENTIFIED BY 'app'", "GRANT INSERT ON shop.* TO app"]).await?;
     let mut dry_run = user.migrate(&["--cutover", "--dry-run"])?;
-    dry_run.expect(2, &["app@% is missing on the target", "--objects all"]).await?;
+    dry_run
+        .expect(
+            2,
+            &["app@% is missing on the target", "--objects all", "not saved, because it needs passwords"],
+        )
+        .await?;
     let run = user.migrate(&[])?;
     run.wait_for(&["all equal", "Not ready", "app@% is missing on the target", "--objects all"]).await?;
     assert!(!run.output()?.contains("ready to switch") && !run.output()?.contains("task's `"));

@@ -10,6 +10,7 @@ pub(crate) mod consequences;
 mod copy;
 mod distance;
 mod first_run;
+mod grant_rounds;
 mod healing;
 mod lifecycle;
 mod managed_services;

@@ -5,4 +5,5 @@ mod incident;
 mod overwrite;
 mod secrets_in_output;
 mod skip;
+mod statement_sessions;
 mod statements;

@@ -52,6 +52,9 @@ async fn compare_with_golden_file(pair: Pair) -> Result<()> {
         let actual = format!("{:#}\n", collect_reports(m).await?)
             .replace(&format!("127.0.0.1:{}", m.source.port()), "SOURCE")
             .replace(&format!("127.0.0.1:{}", m.target.port()), "TARGET");
+        let actual = regex::Regex::new(r#""/[^"]*/(\w+\.sql)""#)?
+            .replace_all(&actual, r#""DIRECTORY/$1""#)
+            .into_owned();
         let file = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?)
             .join(format!("tests/e2e/reports/{}-to-{}.json", pair.0, pair.1));
         if std::env::var_os("RAFT_DM_WRITE_REFERENCE").is_some() {

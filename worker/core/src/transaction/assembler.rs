@@ -59,6 +59,8 @@ pub struct Assembler {
     /// position may then be higher by a multiple of 4 GiB.
     gap: bool,
     operators: Arc<[ErrorOperator]>,
+    /// The statement-format DML of transactions that start before this position is dropped.
+    pub skips_statements_before: Option<BinlogPosition>,
     pub excluded: Option<ExcludedTables>,
     pub author: SourceSyntax,
     space: Arc<SpoolSpace>,

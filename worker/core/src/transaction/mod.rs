@@ -88,6 +88,8 @@ pub struct Transaction {
     savepoints: Savepoints,
     /// Statement-format DML on tables that are not migrated.
     pub statement_changes: StatementDml,
+    /// Whether `binlog skip-statements` has removed statement-format DML. The row events are still there.
+    pub has_skipped_statements: bool,
     /// Whether BEGIN was read, or is implied by the GTID event.
     pub begun: bool,
     standalone: bool,

@@ -49,8 +49,17 @@ use super::{
 const TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(30));
 
 /// The order of the lines, by their names.
-const LINE_ORDER: [&str; 8] =
-    ["servers", "objects", "privileges", "settings", "accounts", "application", "hook", "reverse"];
+const LINE_ORDER: [&str; 9] = [
+    "servers",
+    "objects",
+    "privileges",
+    "settings",
+    "accounts",
+    "application",
+    "hook",
+    "reverse",
+    "conversion",
+];
 
 /// Runs the checklist of `--dry-run`. A check that cannot be completed is a blocker.
 pub fn check_cutover<'a>(
@@ -166,7 +175,10 @@ impl Checklist {
         // The new side's tables, accounts and events are derived from the old side's, so the old side is read first.
         for server in [topology.servers_of(Side::Old), topology.servers_of(Side::New)].concat() {
             let (link, mut survey) = Box::pin(Survey::read(server, topology, surveys)).await?;
-            if self.occasion != Occasion::Switch {
+            // A refused switch prints the conversion too, which needs the FULLTEXT indexes for its warning.
+            if self.occasion != Occasion::Switch
+                || (topology.options.reverse && !survey.non_transactional.is_empty())
+            {
                 survey.read_behaviour(&link).await?;
             }
 

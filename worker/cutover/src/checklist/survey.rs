@@ -170,9 +170,10 @@ impl Survey {
         Ok(())
     }
 
-    /// Returns whether the account cannot see any table yet. Only the command's flags then show what it will need.
+    /// Returns whether the account cannot see a migrated database yet. Only the command's flags then show what it will need.
     pub(crate) fn is_blind(&self) -> bool {
-        !self.info.grants.has_anywhere(&["SELECT"])
+        let grants = &self.info.grants;
+        !grants.has_anywhere(&["SELECT"]) || self.schemas.iter().any(|schema| !grants.reads_from(schema))
     }
 
     /// Returns the other databases that are in use, and the tables that are left out of the migrated databases.
@@ -377,8 +378,9 @@ impl Survey {
 
         let mut schemas =
             link.call("list the databases", |conn| Box::pin(catalog::list_user_databases(conn))).await?;
-        if topology.is_before_copy && self.is_blind() {
-            schemas.extend(channels.iter().flat_map(|channel| named_schemas(&channel.subtask)).cloned());
+        if topology.is_before_copy {
+            let named = channels.iter().flat_map(|channel| named_schemas(&channel.subtask));
+            schemas.extend(named.filter(|schema| !self.info.grants.reads_from(schema)).cloned());
         }
         schemas.retain(|schema| migrates(&TableName::new(schema, NEW_TABLE)));
         self.whole_schemas.extend(schemas.clone());

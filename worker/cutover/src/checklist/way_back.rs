@@ -5,8 +5,8 @@ use dm_proto::{
     config::{SourceConfig, with_values},
     worker::{CheckRequest, SubtaskFiles},
 };
-use dm_schema::{ALLOW_ZERO_DATES_SQL, FilterDecision, TableName};
-use dm_worker_check::find_problems;
+use dm_schema::{FilterDecision, TableName};
+use dm_worker_check::{conversion, find_problems};
 use dm_worker_core::{guards::Hazard, status::HostNames};
 use dm_worker_db::{
     failure::Failure,
@@ -59,6 +59,11 @@ pub(super) async fn check_way_back(
         found.extend(check_binlog(topology, target, surveys));
         found.extend(surveys.values().flat_map(|survey| privileges::check_way_back(NAME, topology, survey)));
         found.extend(surveys.values().filter_map(check_engines));
+        if topology.options.reverse {
+            found.extend(
+                surveys.values().filter_map(|old| conversion::warn_about_searches(&old.full_text_tables)),
+            );
+        }
     }
 
     let is_possible = found.is_empty();
@@ -159,7 +164,9 @@ fn check_binlog(
 }
 
 /// Returns a blocker for the non-transactional tables, to which the reverse task could not apply rows exactly once.
-fn check_engines(Survey { server, info, non_transactional: tables, .. }: &Survey) -> Option<Problem> {
+fn check_engines(
+    Survey { server, info, non_transactional: tables, full_text_tables, .. }: &Survey,
+) -> Option<Problem> {
     if tables.is_empty() {
         return None;
     }
@@ -171,15 +178,7 @@ fn check_engines(Survey { server, info, non_transactional: tables, .. }: &Survey
     let advice = "Converting them to InnoDB rebuilds each table, and blocks its writes meanwhile. To leave the source as it is, \
                   switch without `--reverse`.";
 
-    // InnoDB rejects ROW_FORMAT = FIXED or PAGE, and some other options of MyISAM and Aria, so the ALTER resets them.
-    let aria_options = if info.is_mariadb() { " TRANSACTIONAL = DEFAULT" } else { "" };
-    let mut statements = vec![ALLOW_ZERO_DATES_SQL.to_owned()];
-    statements.extend(tables.iter().map(|table| {
-        format!("ALTER TABLE {table} ENGINE = InnoDB ROW_FORMAT = DYNAMIC KEY_BLOCK_SIZE = 0{aria_options}")
-    }));
-    // GRANT statements may follow in the session, and would create a missing user without NO_AUTO_CREATE_USER. The
-    // script therefore restores the default mode.
-    statements.push("SET sql_mode = DEFAULT".to_owned());
+    let statements = conversion::conversion_statements(info, tables, full_text_tables);
     Some(Problem {
         is_conversion: true,
         ..Problem::blocker(NAME, message, advice).with_statements(statements)

@@ -21,6 +21,7 @@ pub use binlog::{
 pub use binlog_scan::BinlogScan;
 pub use binlog_status::{BinlogStatus, FileEnd, binlog_status_sql, list_binlog_files, read_binlog_status};
 pub use connect::{connect, connect_for_scan};
+pub use dm_replication::StartAt;
 pub use end_reader::{BinlogEndReader, SourceEnd, read_source_end};
 pub use exact_definition::{ExactDefinition, exact_definition};
 pub use gtids_at::{gtids_at, query_mariadb_gtids, scan_gtids_up_to};

@@ -83,9 +83,10 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                 )
                 .workaround("Run `binlog revert`, then `resume-task`."));
             }
-            OperatorKind::OperatorSkip | OperatorKind::OperatorOverwrite | OperatorKind::OperatorInvalid => {
-                UserStatements::default()
-            }
+            OperatorKind::OperatorSkip
+            | OperatorKind::OperatorSkipStatements
+            | OperatorKind::OperatorOverwrite
+            | OperatorKind::OperatorInvalid => UserStatements::default(),
         };
 
         // The risks are stored first, because a transaction in the executed set is never read again.
@@ -170,7 +171,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                 self.log_intervention("binlog operator: overwriting conflicting rows", txn, transaction);
                 self.rows.overwrite_rows(self.state, txn, transaction).await?;
             }
-            OperatorKind::OperatorInvalid => {
+            OperatorKind::OperatorSkipStatements | OperatorKind::OperatorInvalid => {
                 return Err(Failure::new(
                     Code::InvalidOperation,
                     "the dmctl binlog command for this event is not skip, replace, inject or overwrite",

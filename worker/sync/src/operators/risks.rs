@@ -25,7 +25,7 @@ pub(super) async fn operator_risks(
         OperatorKind::OperatorInject => format!("statements were injected before transaction {txn}"),
         OperatorKind::OperatorReplace => format!("transaction {txn} was replaced"),
         OperatorKind::OperatorOverwrite => format!("transaction {txn} overwrote conflicting rows"),
-        OperatorKind::OperatorSkip | OperatorKind::OperatorInvalid => {
+        OperatorKind::OperatorSkip | OperatorKind::OperatorSkipStatements | OperatorKind::OperatorInvalid => {
             format!("transaction {txn} was skipped")
         }
     };

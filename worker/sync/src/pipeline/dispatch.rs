@@ -17,6 +17,15 @@ struct XaResolution {
 }
 
 impl Pipeline<'_> {
+    /// Passes the binlog operators to the assembler if the assignment has changed.
+    pub(super) fn refresh_operators(&mut self) {
+        if let Some(list) = self.operators.refresh() {
+            self.assembler.set_operators(list.clone());
+            self.assembler.skips_statements_before = self.operators.statement_skip_end();
+            self.operators.consume_executed(&self.target.executed());
+        }
+    }
+
     /// Checks a complete transaction and applies it as rows, as DDL or through its binlog operator. Skips a
     /// transaction that is already in the executed set, and holds an XA PREPARE until its commit or rollback.
     pub(super) async fn apply_transaction(
@@ -44,6 +53,10 @@ impl Pipeline<'_> {
                 transaction.position(),
                 transaction.gtid.as_ref(),
             ));
+        }
+
+        if transaction.has_skipped_statements {
+            Box::pin(self.record_skipped_statements(&transaction)).await?;
         }
 
         self.state.poll_concurrent_ddl().await?;

@@ -87,7 +87,7 @@ impl Pipeline<'_> {
     }
 
     /// Returns the position up to which the source has sent its events, or has omitted them as applied.
-    fn read_position(&self) -> &BinlogPosition {
+    pub(super) fn read_position(&self) -> &BinlogPosition {
         let read = self.assembler.position();
         let idle = self.hold.idle_position();
         if idle.file == read.file { read.max(idle) } else { read }

@@ -85,6 +85,12 @@ pub struct TableRecord {
     /// The serial at which the last diff of the table began, whatever its result.
     #[serde(skip_serializing_if = "is_zero")]
     attempted_serial: u64,
+    /// The serial at which statement-format DML was last skipped. Only the record of [`ALL_TABLES`] has it.
+    #[serde(skip_serializing_if = "is_zero")]
+    statements_skipped_serial: u64,
+    /// The serial at which the last comparison began that found all rows equal in the columns that can be compared.
+    #[serde(skip_serializing_if = "is_zero")]
+    partly_equal_serial: u64,
     /// The number of the pass during which the table's last comparison ended.
     #[serde(skip_serializing_if = "is_zero")]
     compared_in_pass: u64,
@@ -289,6 +295,19 @@ impl Ledger {
             format!("{reason}; these columns may differ: {}", names.join(", "))
         };
         record.risk = Some(Risk { serial, reason, columns, is_failover: false });
+    }
+
+    /// Outdates all tables, because a statement can write to any of them through a trigger or a function.
+    pub fn record_skipped_statements(&mut self) {
+        self.add_risk(&ALL_TABLES, "changes that were logged as statements were skipped");
+        self.edit(&ALL_TABLES).statements_skipped_serial = self.serial;
+    }
+
+    /// Returns whether statements were skipped, and no comparison has found the table equal since.
+    pub fn may_lack_statements(&self, table: &TableName) -> bool {
+        let skipped = self.records.get(&ALL_TABLES).map_or(0, |all| all.statements_skipped_serial);
+        let record = self.records.get(table);
+        skipped > record.map_or(0, |record| record.cleared_serial.max(record.partly_equal_serial))
     }
 
     /// Records that a load has found a table with several writers empty, so that all its rows are the task's.

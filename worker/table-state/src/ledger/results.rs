@@ -190,6 +190,9 @@ impl Ledger {
             return;
         }
         record.clear_difference();
+        if result.coverage == Coverage::SomeColumns {
+            record.partly_equal_serial = record.partly_equal_serial.max(result.serial);
+        }
 
         let is_outdated = matches!(self.state_of(&result.table), TableState::Outdated(_));
         if is_outdated && result.coverage == Coverage::AllThatRulesAllow {

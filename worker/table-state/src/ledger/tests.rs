@@ -43,6 +43,23 @@ fn a_comparison_that_began_before_the_end_of_a_statement_does_not_clear_its_risk
 }
 
 #[test]
+fn only_a_later_comparison_of_all_rows_accounts_for_skipped_statements() {
+    let mut ledger = ledger_of(&["a", "b"]);
+    let before = ledger.serial();
+    ledger.record_skipped_statements();
+    let after = ledger.serial();
+
+    compare(&mut ledger, "a", Outcome::Equal, before);
+    compare(&mut ledger, "b", Outcome::NotCompared, after);
+    assert!(ledger.may_lack_statements(&table("a")) && ledger.may_lack_statements(&table("b")));
+
+    compare(&mut ledger, "a", Outcome::Equal, after);
+    let partial = TableResult::new(table("b"), Outcome::NotCompared, after, 7);
+    ledger.add_result(&TableResult { coverage: Coverage::SomeColumns, ..partial });
+    assert!(!ledger.may_lack_statements(&table("a")) && !ledger.may_lack_statements(&table("b")));
+}
+
+#[test]
 fn states_follow_a_swap_and_neither_table_is_verified_until_the_swap_has_run() {
     let mut ledger = ledger_of(&["a", "b"]);
     let states = |ledger: &Ledger| format!("{:?}", ["a", "b"].map(|name| ledger.state_of(&table(name))));

@@ -61,6 +61,7 @@ pub(crate) fn binlog_operator(id: u64, kind: OperatorKind, at: &StopPoint, sqls:
         pos: at.pos,
         gtid: at.gtid.clone(),
         sqls: sqls.iter().map(|s| (*s).to_owned()).collect(),
+        server: String::new(),
     }
 }
 

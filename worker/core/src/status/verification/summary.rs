@@ -69,6 +69,7 @@ impl Summary {
                 ledger.has_equal_rows(table) && is_background(table)
             }),
             with_changed_rules: count(&outdated, |table| ledger.has_changed_rules(table)),
+            with_skipped_statements: count(&outdated, |table| ledger.may_lack_statements(table)),
             acknowledged: tables.iter().filter(|table| ledger.is_acknowledged(table)).count() as u64,
             tables: list(&[
                 ("different", &different),

@@ -174,7 +174,7 @@ mod tests {
             file: "b.000001".to_owned(),
             pos,
             gtid: gtid.to_owned(),
-            sqls: Vec::new(),
+            ..ErrorOperator::default()
         }
     }
 

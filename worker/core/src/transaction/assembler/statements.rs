@@ -126,6 +126,13 @@ impl Assembler {
     /// Skips statement-format DML if the rules exclude all its tables, and fails otherwise. Records the
     /// statement for a later check of its side effects, and returns the transaction if the statement ends it.
     fn handle_statement_dml(&mut self, statement: &Statement) -> Result<Option<Transaction>, Failure> {
+        if let Some(open) = &mut self.open
+            && self.skips_statements_before.as_ref().is_some_and(|end| end.is_after(&open.start))
+        {
+            open.has_skipped_statements = true;
+            return if open.begun { Ok(None) } else { self.finish_transaction().map(Some) };
+        }
+
         let tables = statement.statements.first().map(|s| s.tables.as_slice()).unwrap_or_default();
         let are_names_decoded = !tables.iter().any(|t| t.to_string().contains(char::REPLACEMENT_CHARACTER));
         let is_skippable =
