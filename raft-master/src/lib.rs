@@ -27,6 +27,7 @@ mod recover;
 pub mod server;
 pub mod settings;
 mod status;
+mod task_databases;
 #[cfg(feature = "test-switches")]
 mod test_switches;
 pub mod vault;

@@ -4,17 +4,19 @@ import { call } from "./api.js";
 import { patch } from "./dom.js";
 import { language } from "./i18n.js";
 import { syncDialogElement } from "./parts/dialog.js";
+import { hasEnded, watchForFinish } from "./parts/finish.js";
 import { pageShell } from "./parts/shell.js";
 import { preference, store } from "./store.js";
 import { activityView } from "./views/activity.js";
 import { clusterView } from "./views/cluster.js";
 import { cutoverView } from "./views/cutover.js";
-import { diffView } from "./views/diff.js";
 import { editorView } from "./views/editor.js";
 import { locksView } from "./views/locks.js";
 import { overviewView } from "./views/overview.js";
 import { sourcesView } from "./views/sources.js";
+import { tablesView } from "./views/tables.js";
 import { taskView } from "./views/task.js";
+import { verificationView } from "./views/verification.js";
 
 const REFRESH_INTERVAL_MS = 2000;
 /** The timeout after which a master counts as unresponsive. */
@@ -23,8 +25,9 @@ const REFRESH_OPTIONS = { seconds: 6 };
 /** Creates the view for a URL hash. A view has `section`, `title()`, `draw()`, and optionally `load(options)` and `unsaved()`. */
 function viewForHash(hash) {
   const [section, name, action] = hash.split("/").slice(1).map(decodeSegment);
-  if (section === "new") return editorView(name === "source" ? "source" : "task");
-  if (section === "tasks" && name && action === "diff") return diffView(name);
+  if (section === "new") return editorView(name === "source" ? "source" : "task", undefined, name === "migration");
+  if (section === "tasks" && name && ["verification", "diff"].includes(action)) return verificationView(name);
+  if (section === "tasks" && name && action === "tables") return tablesView(name);
   if (section === "tasks" && name && action === "cutover") return cutoverView(name);
   if (section === "tasks" && name) return action ? editorView("task", name) : taskView(name);
   if (section === "sources" && name) return editorView("source", name);
@@ -47,7 +50,7 @@ let view = viewForHash(location.hash);
 store.draw = () => {
   document.documentElement.lang = language();
   document.documentElement.dataset.theme = preference("theme") ?? "auto";
-  const critical = store.overview?.findings.filter((finding) => finding.severity === "Critical").length;
+  const critical = !hasEnded() && store.overview?.findings.filter((finding) => finding.severity === "Critical").length;
   document.title = `${critical ? `(${critical}) ` : ""}${view.title()} · raft-dm`;
   patch(document.getElementById("app"), pageShell(view));
   syncDialogElement();
@@ -60,6 +63,7 @@ store.refresh = async () => {
     const requestedAt = performance.now();
     const response = await call("GetOverview", {}, REFRESH_OPTIONS);
     if (requestedAt > store.receivedAt) Object.assign(store, { overview: response, receivedAt: requestedAt });
+    watchForFinish();
     await view.load?.(REFRESH_OPTIONS);
     store.error = null;
   } catch (error) {

@@ -3,6 +3,7 @@
 use super::{
     blocks::{join_blocks, paragraph},
     events, findings, loads, members,
+    migrations::render_migration,
     pages::render_tasks,
     quorum::render_quorum_loss,
     verification,
@@ -94,14 +95,15 @@ impl LiveView {
                 } else {
                     findings::severity_counts(&overview.findings)
                 };
-                let rest = format!(", {}", pluralise(overview.subtasks.len(), "subtask"));
-                let name = Line::styled(Tone::Strong, "raft-dm").append(Line::spaces(2));
-                vec![
-                    name.append(found)
+                let mut line = Line::styled(Tone::Strong, "raft-dm").append(Line::spaces(2)).append(found);
+                if !overview.standalone {
+                    let subtasks = format!(", {}", pluralise(overview.subtasks.len(), "subtask"));
+                    line = line
                         .append(Line::spaces(2))
                         .append(members::online_counts(overview))
-                        .with_span(Tone::Plain, rest),
-                ]
+                        .with_span(Tone::Plain, subtasks);
+                }
+                vec![line]
             }
         };
 
@@ -115,18 +117,25 @@ impl LiveView {
         join_blocks([outage.unwrap_or_default(), self.render_overview(screen)])
     }
 
-    /// Renders findings, subtasks, loads, verification, members and events, dimmed if the data is stale.
+    /// Renders findings, phases, subtasks, loads, verification, members and events, dimmed if the data is stale.
     fn render_overview(&self, screen: &Screen) -> Vec<Line> {
         let Some((overview, _)) = &self.overview else { return Vec::new() };
-        let lines = join_blocks([
+        let mut blocks = vec![
             render_top_findings(overview, screen),
+            render_migration(overview, screen),
             render_tasks(overview, false, screen),
             loads::render_loads(overview, MAX_TABLES_PER_LOAD, screen),
             verification::render_verification(overview, 0, screen),
-            members::render_workers(overview, screen),
-            members::render_masters(overview, screen),
-            events::render_events(&self.events, overview.now_ms, screen),
-        ]);
+        ];
+        if !overview.standalone {
+            blocks.extend([
+                members::render_workers(overview, screen),
+                members::render_masters(overview, screen),
+                events::render_events(&self.events, overview.now_ms, screen),
+            ]);
+        }
+
+        let lines = join_blocks(blocks);
         match self.stale_age() {
             Some(_) => lines.into_iter().map(|line| line.restyle(Tone::Faint)).collect(),
             None => lines,

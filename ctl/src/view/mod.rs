@@ -9,6 +9,7 @@ mod findings;
 mod live;
 mod loads;
 mod members;
+mod migrations;
 mod pages;
 mod quorum;
 mod standby;

@@ -152,6 +152,11 @@ impl Security {
         }
     }
 
+    /// Returns whether a caller without the join token may only read.
+    pub fn requires_join_token(&self) -> bool {
+        self.join_token().is_some_and(|token| !token.optional)
+    }
+
     /// Returns `https` if TLS is configured, otherwise `http`.
     pub fn scheme(&self) -> &'static str {
         if self.credentials().is_some() { "https" } else { "http" }

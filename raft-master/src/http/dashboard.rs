@@ -66,6 +66,8 @@ pub(super) fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
         "GetDiffSql" get_diff_sql,
         "OperateCutover" operate_cutover,
         "GetCutover" get_cutover,
+        "ListTables" list_tables,
+        "GetReport" get_report,
     }
 
     let get_diff = calls.handler("GetDiff", |s, r| s.get_diff(r)).with_extra_fields(diff_verdict);
@@ -120,6 +122,7 @@ async fn get_session(State(node): State<Arc<Node>>, Extension(caller): Extension
         "name": if tls { caller.name.as_str() } else { "" },
         "role": caller.role.as_str(),
         "lacksToken": caller.lacks_token.is_some(),
+        "requiresToken": node.settings.security.requires_join_token(),
         "master": node.settings.name,
         "version": env!("CARGO_PKG_VERSION"),
     }))

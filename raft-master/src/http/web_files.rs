@@ -16,11 +16,14 @@ const FILES: &[(&str, &str)] = files! {
     "main.js" "api.js" "dom.js" "store.js" "i18n.js" "zh.js" "format.js" "diff.js" "yaml_lines.js"
     "parts/basics.js" "parts/chart.js" "parts/dialog.js" "parts/findings.js" "parts/load.js" "parts/shell.js" "parts/state.js"
     "parts/task_actions.js" "parts/task_form.js" "parts/inspection.js" "parts/validation.js"
-    "parts/diff_actions.js" "parts/diff_tables.js" "parts/diff_values.js" "parts/verification.js" "views/diff.js"
+    "parts/diff_actions.js" "parts/diff_tables.js" "parts/diff_values.js" "parts/verification.js" "views/verification.js"
     "parts/diff_objects.js" "parts/cutover_actions.js" "parts/cutover_plan.js" "parts/cutover_status.js" "views/cutover.js"
     "advice.js" "advice.zh.json" "parts/doctor.js" "parts/failed_transaction.js" "parts/quorum.js" "parts/task_start.js"
     "parts/form.js" "parts/database_picker.js" "parts/source_form.js" "parts/source_health.js"
+    "parts/migration.js" "parts/task_header.js" "parts/finish.js" "parts/long_lists.js" "parts/setup_script.js"
+    "parts/new_source.js" "parts/server_defaults.js"
     "views/activity.js" "views/cluster.js" "views/editor.js" "views/locks.js" "views/overview.js" "views/sources.js" "views/task.js"
+    "views/tables.js"
 };
 
 /// Forbids requests to other hosts, the injection of markup or scripts, and framing by other pages.

@@ -9,7 +9,7 @@ use dm_proto::{
 use dm_state::State;
 use parking_lot::Mutex;
 
-use crate::vault::Vault;
+use crate::{task_databases::TaskDatabases, vault::Vault};
 
 /// The settings of a source that the overview shows.
 #[derive(Clone, Debug)]
@@ -33,6 +33,8 @@ pub struct TaskSummary {
     pub load_limits: Arc<BTreeMap<String, LoadLimit>>,
     /// The settings of automatic diffs.
     pub diff: DiffConfig,
+    /// The databases that the task selects, and those to which it routes tables.
+    pub databases: Arc<TaskDatabases>,
 }
 
 /// Summaries by name, each with the stored file from which it was parsed.
@@ -88,6 +90,7 @@ impl ConfigSummaries {
                 meta_schema: subtask.meta_schema.clone(),
                 load_limits: Arc::new(limits.collect()),
                 diff: subtask.diff.clone(),
+                databases: Arc::new(TaskDatabases::of(&task)),
             });
             Ok(summary.unwrap_or_default())
         });

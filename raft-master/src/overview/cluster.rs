@@ -13,7 +13,7 @@ use dm_proto::{
 use dm_state::{State, Subtask};
 
 use super::{
-    cutovers, findings, holds, locks, member_findings::member_findings, members,
+    cutovers, findings, holds, locks, member_findings::member_findings, members, migrations::migration_views,
     rejected_members::add_rejected_members, source_health, standby::add_standbys, subtasks,
 };
 use crate::{
@@ -45,6 +45,8 @@ pub async fn build_overview(ctx: &LeaderContext) -> GetOverviewResponse {
     overview.failure_tolerance = Some(members::tolerated_failures(ctx, &overview.masters));
     overview.findings.extend(member_findings(ctx, &overview));
     add_rejected_members(&mut overview, ctx);
+    overview.standalone =
+        overview.masters.len() == 1 && matches!(&overview.workers[..], [worker] if worker.online);
 
     add_start_times(&mut overview, ctx);
     overview.findings.sort_by_key(|finding| (Reverse(finding.severity), finding.since_ms));
@@ -117,6 +119,7 @@ fn add_observed(
 
     cutovers::add_cutovers(overview, state, &ctx.leader.workers);
     overview.subtasks.sort_by(|a, b| (&a.task, &a.source).cmp(&(&b.task, &b.source)));
+    overview.migrations = migration_views(&overview.subtasks, state, sources, tasks);
 }
 
 /// Fills the fields of `view` that come from the task's file. A limit from `limit-load` overrides the file's.

@@ -9,6 +9,7 @@ mod holds;
 mod locks;
 mod member_findings;
 mod members;
+mod migrations;
 mod rejected_members;
 mod remedy;
 mod source_health;

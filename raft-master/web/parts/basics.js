@@ -6,7 +6,8 @@ import { t } from "../i18n.js";
 import { hasRole, notify } from "../store.js";
 
 export const taskHref = (name) => `#/tasks/${encodeURIComponent(name)}`;
-export const diffHref = (name) => `${taskHref(name)}/diff`;
+export const tablesHref = (name) => `${taskHref(name)}/tables`;
+export const verificationHref = (name) => `${taskHref(name)}/verification`;
 export const cutoverHref = (name) => `${taskHref(name)}/cutover`;
 export const taskLink = (name) => h("a", { href: taskHref(name) }, name);
 
@@ -36,13 +37,27 @@ export const copyableStatements = (advice) => advisedStatements(advice).map(copy
 
 export const errorBox = (error) => error && h("p.error", { role: "alert" }, formatError(error.message));
 
-/** Renders `rows` of the form `[key, ...cells]`. A title that starts with "#" marks a numeric column. */
+/**
+ * Renders `rows` of the form `[key, ...cells]`. A title that starts with "#" marks a numeric column. In place of its title,
+ * a sortable column has `{ title, sort, sorted }`, where `sorted` is "ascending", "descending" or false.
+ */
 export function table(titles, rows) {
-  const columns = titles.map((title) => ({ title: title.replace(/^#/, ""), class: title[0] === "#" && "number" }));
+  const columns = titles
+    .map((title) => (typeof title === "string" ? { title } : title))
+    .map((column) => ({ ...column, title: column.title.replace(/^#/, ""), class: column.title[0] === "#" && "number" }));
   const cell = (content, at) => h("td", { "data-title": columns[at].title, class: columns[at].class }, h("div", [content]));
-  const title = (column) => (column.title ? h("th", { scope: "col", class: column.class }, column.title) : h("td"));
+  const label = ({ title, sort }) => (sort ? h("button.sort", { type: "button", onclick: sort }, title) : title);
+  const title = (column) =>
+    column.title ? h("th", { scope: "col", class: column.class, "aria-sort": column.sorted }, label(column)) : h("td");
   const body = rows.map(([key, ...cells]) => h("tr", { key }, cells.map(cell)));
   return h("div.table", h("table", h("thead", h("tr", columns.map(title))), h("tbody", body)));
+}
+
+/** Renders the buttons that turn the pages of a list. The first `page` is 0. */
+export function pager(page, pages, turnTo) {
+  const turn = (text, other) => button(text, () => turnTo(other), { role: "viewer", disabled: other < 0 || other >= pages });
+  const position = t("Page {n} of {all}", { n: formatCount(page + 1), all: formatCount(pages) });
+  return h("div.actions.pager", h("span.hint", position), turn(t("Previous"), page - 1), turn(t("Next"), page + 1));
 }
 
 /** Renders `[name, value]` pairs, and skips falsy entries. */
@@ -62,6 +77,16 @@ export function copyableCommand(text) {
     notify(t("Copied."));
   };
   return h("div.command", h("code", text), h("button.quiet", { type: "button", onclick: copy }, t("Copy")));
+}
+
+/** Renders a button that saves `text` as a file. */
+export function saveButton(fileName, text) {
+  const save = () => {
+    const href = URL.createObjectURL(new Blob([`${text}\n`], { type: "application/sql" }));
+    Object.assign(document.createElement("a"), { href, download: fileName }).click();
+    URL.revokeObjectURL(href);
+  };
+  return h("button", { type: "button", onclick: save }, t("Save as a file"));
 }
 
 /** Renders a tab bar for `choices` of the form `[value, text]`. */

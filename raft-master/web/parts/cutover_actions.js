@@ -4,8 +4,14 @@ import { h } from "../dom.js";
 import { t } from "../i18n.js";
 import { inStage, isTargetInCharge, serverName, sides, sqlBlock, unprovenNotice } from "./cutover_status.js";
 import { confirmAction, performAction, radioGroup } from "./dialog.js";
+import { finishCutover } from "./finish.js";
+import { checkMessage } from "./long_lists.js";
 
 export const DEFAULT_TIMEOUT_MS = 30_000;
+
+/** Returns true if a check does not bear on the decision. Settings that have passed have no known effect. */
+export const isRoutineCheck = ({ name, state, is_consequence }) =>
+  state === "CUTOVER_CHECK_PASSED" && (!is_consequence || name === "settings");
 
 function switchFlags({ back, reverse, admins, allow, stop_writes, timeout_ms }) {
   const method = stop_writes.replace("STOP_WRITES_", "").toLowerCase();
@@ -61,7 +67,7 @@ export function confirmSwitch(task, { options, checks, servers, plan_digest }) {
         ? h("p", t("Afterwards, the {to} is replicated to the {from}.", values))
         : h("p.outdated", t("Without reverse replication, there is no way back after the switch.")),
       servers.filter((server) => server.old_side).map((server) => plannedChanges(server, options.back)),
-      checks.filter((check) => check.is_consequence).map(({ message }) => h("p.hint", message)),
+      checks.filter((check) => check.is_consequence && !isRoutineCheck(check)).map((check) => h("div.hint", checkMessage(check))),
     ],
     commands: () => [dmctlCommand("cutover", task, switchFlags(options))],
     confirm: t("Switch"),
@@ -113,7 +119,7 @@ export function confirmFinish(cutover) {
     ],
     commands: () => [dmctlCommand("cutover", task, "--finish", flags())],
     confirm: t("Finish"),
-    run: () => call("OperateCutover", { op: "CUTOVER_OP_FINISH", task, force, options: { allow } }),
-    done: t("Requested. The timeline shows the result."),
+    run: () => finishCutover(cutover, force, allow),
+    done: t("Requested."),
   });
 }

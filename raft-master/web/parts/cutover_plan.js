@@ -5,9 +5,10 @@ import { formatDateTime } from "../format.js";
 import { t } from "../i18n.js";
 import { hasRole, nowMs, store } from "../store.js";
 import { badge, button, emptyState, errorBox, field, heading, renderAdvice, renderInlineCode } from "./basics.js";
-import { confirmSwitch, DEFAULT_TIMEOUT_MS, plannedChanges } from "./cutover_actions.js";
+import { confirmSwitch, DEFAULT_TIMEOUT_MS, isRoutineCheck, plannedChanges } from "./cutover_actions.js";
 import { isTargetInCharge, sides, sqlBlock } from "./cutover_status.js";
 import { radioGroup } from "./dialog.js";
+import { checkMessage } from "./long_lists.js";
 
 const MAX_TIMEOUT_SECONDS = 3600;
 /** The states in the order in which checks are listed. */
@@ -18,10 +19,30 @@ const STATES = {
 };
 const rank = ({ state }) => Object.keys(STATES).indexOf(state);
 
-function checkItem({ name, state, message, advice, statements }) {
+function checkItem(check) {
+  const { name, state, advice, statements } = check;
   const [tone, text] = STATES[state];
-  const details = h("div", h("p", renderInlineCode(message)), advice && h("p.hint", renderAdvice(advice)), sqlBlock(statements));
+  const details = h(
+    "div",
+    h("div", checkMessage(check, renderInlineCode)),
+    advice && h("p.hint", renderAdvice(advice)),
+    sqlBlock(statements),
+  );
   return h("li", badge(tone, text()), h("strong", name), details);
+}
+
+/** Renders the checks that bear on the decision, and the others on request. */
+function checkItems(checks) {
+  const important = checks.filter((check) => !isRoutineCheck(check)).sort((a, b) => rank(a) - rank(b));
+  const routine = checks.filter(isRoutineCheck);
+  return [
+    h("ul.checks", important.map(checkItem)),
+    h(
+      "details.folded",
+      h("summary", t("Other checks that have passed: {n}", { n: routine.length })),
+      h("ul.checks", routine.map(checkItem)),
+    ),
+  ];
 }
 
 function optionFields(options, change) {
@@ -61,7 +82,7 @@ function optionFields(options, change) {
       radioGroup("stop-writes", methods, options.stop_writes, (stop_writes) => change({ stop_writes })),
     ),
     field(
-      t("Accounts that are never locked"),
+      [t("Accounts that are never locked"), " ", h("code", "--admin")],
       h("input", { value: options.admins.join(", "), placeholder: "user, user@host", spellcheck: "false", oninput: setAdmins }),
     ),
     field(t("Timeout in seconds"), h("input", { ...limits, value: options.timeout_ms / 1000, oninput: setTimeLimit })),
@@ -78,7 +99,7 @@ function checklistCard(task, { plan, error, isRunning, checkedAtMs }) {
       h("span.hint", formatDateTime(checkedAtMs)),
     ),
     !plan.options.reverse && h("p.outdated", t("Without reverse replication, there is no way back after the switch.")),
-    h("ul.checks", plan.checks.toSorted((a, b) => rank(a) - rank(b)).map(checkItem)),
+    checkItems(plan.checks),
     plan.servers.map((server) => plannedChanges(server, plan.options.back)),
   ];
   const start = () =>

@@ -25,12 +25,15 @@ function exactPattern(name) {
   return `~^${name.replace(/[^\p{L}\p{N}_]/gu, (symbol) => `\\x{${symbol.codePointAt(0).toString(16)}}`)}$`;
 }
 
-/** Explains why a source contributes no databases, if that is so. */
+/** Explains why a stored source contributes no databases, if that is so. */
 function probeProblem(source) {
   const { pending, value, error } = probeOf(source) ?? { pending: true };
   if (value?.databases.length) return null;
   if (pending) return h("p.hint", t("Listing the databases of {source}…", { source }));
-  const failures = (value?.lines ?? []).filter((line) => line.state === "failure" || line.name === "databases");
+  // The pre-check lists the missing grants together with those of the task.
+  const failures = (value?.lines ?? []).filter(
+    (line) => !line.grants.length && (line.state === "failure" || line.name === "databases"),
+  );
   const reason = failures.length
     ? failures.map(checkLine)
     : h("p.hint", t("The account sees no database. It may lack the SELECT privilege."));
@@ -46,13 +49,15 @@ function probeProblem(source) {
   );
 }
 
-function listPicker({ input, change, instances }, name, list, showName) {
+function listPicker({ input, change, instances, newSource }, name, list, showName) {
   const path = ["block-allow-list", name, "do-dbs"];
   const chosen = toList(list?.["do-dbs"]);
   const sources = instances
     .filter((item) => String(item?.["block-allow-list"]) === name)
     .map((item) => String(item["source-id"]));
-  const databases = [...new Set(sources.flatMap((source) => probeOf(source)?.value?.databases ?? []))].sort();
+  const stored = sources.filter((source) => source !== newSource?.tree["source-id"]);
+  const inspections = [...stored.map((source) => probeOf(source)?.value), newSource?.inspection];
+  const databases = [...new Set(inspections.flatMap((inspection) => inspection?.databases ?? []))].sort();
   const option = (label, pattern) => {
     const toggle = (names) => (names.includes(pattern) ? names.filter((other) => other !== pattern) : [...names, pattern]);
     const disabled = pattern !== ALL && chosen.includes(ALL);
@@ -75,8 +80,9 @@ function listPicker({ input, change, instances }, name, list, showName) {
       databases.slice(0, MAX_DATABASES).map((database) => option(h("code", database), exactPattern(database))),
     ),
     andMore(databases.length - MAX_DATABASES),
-    h("div", instances.length ? sources.map(probeProblem) : h("p.hint", t("Select a source to list its databases."))),
+    h("div", instances.length ? stored.map(probeProblem) : h("p.hint", t("Select a source to list its databases."))),
     input(t("Names or patterns, comma-separated"), path, { value: chosen.join(", "), parse }),
+    h("p.hint", t("Type a database that is not listed. Check shows the grants that the account needs for it.")),
     !chosen.length &&
       hasOtherSelection(list) &&
       h("p.outdated", t("The task migrates all databases that the other rules in the file allow.")),

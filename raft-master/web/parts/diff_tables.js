@@ -3,7 +3,7 @@ import { h } from "../dom.js";
 import { formatCount } from "../format.js";
 import { t } from "../i18n.js";
 import { hasRole, store } from "../store.js";
-import { andMore, badge, button, emptyState, heading, progressBar, select, table } from "./basics.js";
+import { andMore, badge, button, emptyState, heading, pager, progressBar, select, table } from "./basics.js";
 import { sampleRow } from "./diff_values.js";
 
 const PAGE_SIZE = 10;
@@ -88,12 +88,6 @@ export function diffTableBrowser() {
     ];
   }
 
-  function pager(pages) {
-    const turn = (text, page) => button(text, () => update({ page }), { role: "viewer", disabled: page < 0 || page >= pages });
-    const position = t("Page {n} of {all}", { n: formatCount(view.page + 1), all: formatCount(pages) });
-    return h("div.actions", h("span.hint", position), turn(t("Previous"), view.page - 1), turn(t("Next"), view.page + 1));
-  }
-
   return (tables) => {
     const matching = tables.filter(matches);
     const pages = Math.max(1, Math.ceil(matching.length / PAGE_SIZE));
@@ -106,9 +100,9 @@ export function diffTableBrowser() {
     return [
       h(
         "section.card.diff-tables",
-        heading("h2", t("Tables"), filters()),
+        heading("h2", t("Result by table"), filters()),
         rows.length ? table(titles, rows) : emptyState(t("No table matches the filter.")),
-        pages > 1 && pager(pages),
+        pages > 1 && pager(view.page, pages, (page) => update({ page })),
       ),
       selected && tableDetails(selected),
     ];

@@ -6,6 +6,7 @@ import { language, t } from "../i18n.js";
 import { hasRole, inBackground, nowMs, store } from "../store.js";
 import { andMore, button, copyableCommand, copyableStatements, emptyState, errorBox, heading, renderAdvice } from "./basics.js";
 import { capitalise, isLiveFinding, severityBadge } from "./findings.js";
+import { shortenLists } from "./long_lists.js";
 
 const INTERVAL_MS = 15 * 60_000;
 /** The interval after a failed run, and after sources, tasks or members have changed. */
@@ -65,14 +66,15 @@ export function runDoctorIfDue() {
 }
 
 /** A single master on a loopback address, such as that of `dmctl migrate`, is not meant to be highly available. */
-function adjustSeverity(finding) {
+function isRelevant({ kind }) {
   const { masters } = store.overview;
   const isLocal = masters.length === 1 && masters[0].address.startsWith("127.");
-  return isLocal && ["no-spare-master", "no-spare-worker"].includes(finding.kind) ? { ...finding, severity: "Notice" } : finding;
+  return !isLocal || !["no-spare-master", "no-spare-worker"].includes(kind);
 }
 
 /** Returns the findings of the last run, except for those of which the overview has a current version. */
-export const doctorFindings = () => (run?.value?.findings ?? []).filter((finding) => !isLiveFinding(finding)).map(adjustSeverity);
+export const doctorFindings = () =>
+  (run?.value?.findings ?? []).filter((finding) => !isLiveFinding(finding) && isRelevant(finding));
 
 function doctorFinding({ kind, summary, severity, cause, advice, remedies, source }) {
   const title = language() !== "en" && TITLES[kind]?.({ source });
@@ -81,7 +83,7 @@ function doctorFinding({ kind, summary, severity, cause, advice, remedies, sourc
     { key: `${summary} ${cause}`, open: severity !== "Notice" },
     h("summary", severityBadge(severity), " ", title || capitalise(summary)),
     title && h("p.hint", capitalise(summary)),
-    cause && h("p.cause", cause),
+    cause && h("div.cause", shortenLists(cause)),
     advice && h("p", renderAdvice(advice)),
     copyableStatements(advice),
     remedies.map(({ command }) => copyableCommand(command)),

@@ -12,12 +12,13 @@ import {
   copyableCommand,
   copyableStatements,
   cutoverHref,
-  diffHref,
   renderAdvice,
   taskHref,
+  verificationHref,
 } from "./basics.js";
 import { confirmAction, performAction } from "./dialog.js";
 import { confirmOverwrite, confirmReplace, confirmSkip } from "./failed_transaction.js";
+import { shortenLists } from "./long_lists.js";
 
 const NO_PROGRESS = 51162;
 
@@ -130,9 +131,9 @@ function remedyControl(finding, remedy) {
     case "lock-exec":
       return link("#/locks", t("Execute…"));
     case "show-rows":
-      return location.hash === taskHref(task)
+      return location.hash === verificationHref(task)
         ? button(t("Show rows"), () => document.querySelector(".validation").scrollIntoView())
-        : hasRole("operator") && link(taskHref(task), t("Show rows"));
+        : hasRole("operator") && link(verificationHref(task), t("Show rows"));
     case "remove-worker":
     case "remove-master":
       return button(t("Remove…"), () => confirmRemoveMember(remedy.action.slice(7), member), { role: "admin" });
@@ -153,14 +154,15 @@ function findingCard(f) {
   return h(
     `article.finding.${tone}`,
     { key: JSON.stringify([f.kind, f.task, f.source, f.member, f.lock, f.code]) },
-    h("h3", severityBadge(f.severity), translatedSummary(f)),
+    h("h3", severityBadge(f.severity), h("div", shortenLists(translatedSummary(f)))),
     h("p.about", details),
-    f.cause && h("p.cause", f.cause),
+    // The error of a failed transaction quotes a statement, which must stay complete.
+    f.cause && h("div.cause", f.place ? f.cause : shortenLists(f.cause)),
     f.advice && h("p", renderAdvice(f.advice)),
     h(
       "div.remedies",
       copyableStatements(f.advice),
-      needsDiff(f) && h("div.remedy", h("a.button", { href: diffHref(f.task) }, t("Diff"))),
+      needsDiff(f) && h("div.remedy", h("a.button", { href: verificationHref(f.task) }, t("Verification"))),
       linksToCutover(f) && h("div.remedy", h("a.button", { href: cutoverHref(f.task) }, t("Cutover"))),
       f.remedies.map((remedy) => h("div.remedy", remedyControl(f, remedy), copyableCommand(remedy.command))),
       f.remedies.some(({ action }) => action === "skip") &&

@@ -2,6 +2,7 @@
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
 import { field, select } from "./basics.js";
+import { isUndecided } from "./server_defaults.js";
 
 export const valueAt = (tree, path) => path.reduce((node, key) => node?.[key], tree);
 
@@ -13,8 +14,9 @@ export const checkbox = (label, checked, onchange, props) =>
 /**
  * Creates a form for the parsed file `tree`. `change([path, value], …)` sets keys, or removes those without a value.
  * A value may be a function of the key's current value, so that quick successive clicks do not undo each other.
+ * `undecided` has the settings of a new file that the first connection decides.
  */
-export function createForm(tree, change) {
+export function createForm(tree, change, undecided) {
   const input = (
     label,
     path,
@@ -23,7 +25,7 @@ export function createForm(tree, change) {
     const onchange = (event) => change([path, parse(event.target.value)]);
     return field(label, h("input", { value, onchange, autocomplete: "off", spellcheck: "false", ...props }));
   };
-  return { tree, change, input };
+  return { tree, change, input, undecided };
 }
 
 /** Renders the address, the account and the TLS settings in the block `key`. */
@@ -41,7 +43,19 @@ export function connectionFields(form, key) {
   ];
 }
 
-function tlsFields({ tree, change }, path) {
+/** Renders a choice that also offers to let the first connection decide the setting `name`, if the file is new. */
+export function detectableChoice({ undecided }, name, label, choices, value, choose) {
+  const isOffered = isUndecided(undecided, name) && !value;
+  const onchange = (chosen) => {
+    if (undecided) undecided[name] = false;
+    choose(chosen);
+  };
+  const all = isOffered ? [["detect", t("If available")], ...choices] : choices;
+  return field(label, select(all, isOffered ? "detect" : value, onchange));
+}
+
+function tlsFields(form, path) {
+  const { tree, change } = form;
   const security = valueAt(tree, path) ?? {};
   const keys = Object.keys(security).filter((key) => security[key]?.length);
   const hasCa = keys.some((key) => key.startsWith("ssl-ca"));
@@ -61,10 +75,7 @@ function tlsFields({ tree, change }, path) {
   };
   return h(
     "div.fields",
-    field(
-      "TLS",
-      select(modes, mode, (chosen) => change(chosen ? [[...path, "ssl-mode"], chosen] : [path])),
-    ),
+    detectableChoice(form, "tls", "TLS", modes, mode, (chosen) => change(chosen ? [[...path, "ssl-mode"], chosen] : [path])),
     (hasCa || mode.startsWith("VERIFY")) &&
       field(hasCa ? t("CA certificate (set)") : t("CA certificate (PEM file)"), h("input", { type: "file", onchange })),
   );

@@ -2,37 +2,80 @@
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
 import { findKeyLine } from "../yaml_lines.js";
-import { andMore, badge, copyableCommand, emptyState, renderAdvice, table } from "./basics.js";
+import { andMore, badge, emptyState, renderAdvice, table } from "./basics.js";
+import { sqlBlock } from "./cutover_status.js";
+import { checkMessage, shortenLists } from "./long_lists.js";
+import { setupScript } from "./setup_script.js";
 
 const MAX_ROWS = 300;
+const QUERY_FAILED = 10005;
 
 export const checkProblems = (inspection) => (inspection?.lines ?? []).filter((line) => line.state !== "success");
 
-/** Renders the advice of a check, with the missing grants in a block that can be copied. */
-function checkAdvice({ instruction, grants }) {
-  const block = (onTarget) => {
-    const statements = grants.filter((grant) => grant.onTarget === onTarget).map(({ statement }) => `${statement};`);
-    const title = onTarget ? t("On the target:") : t("On the source:");
-    return statements.length > 0 && h("div.sql", h("p.hint", title), copyableCommand(statements.join("\n")));
+/** The checklist of the switch, which the pre-check can include, does not keep a task from starting. */
+export const concernsSwitch = ({ name }) => name.startsWith("cutover_");
+
+/** Rewrites the problems that name a key of the file, for a user who sees the form. */
+export function inFormTerms(inspection) {
+  const gtid = {
+    message: t("The source does not use GTIDs."),
+    instruction: t("Set “Use GTIDs” of the source to Off, or set gtid_mode=ON on the server."),
   };
-  const shortened = instruction.replace(`"${grants.map(({ statement }) => statement).join("; ")};"`, "`GRANT …`");
-  return [instruction && h("p.hint", renderAdvice(shortened)), block(false), block(true)];
+  const rewrite = (line) => (line.name === "gtid_mode" && line.state === "failure" ? { ...line, ...gtid } : line);
+  return inspection && { ...inspection, lines: inspection.lines.map(rewrite) };
 }
 
-export function checkLine(line) {
-  const failed = line.state === "failure";
+/** Renders a problem without its grants, which `setupScript` collects. */
+export function checkLine({ name, state, message, instruction, grants, conversion }) {
+  const failed = state === "failure";
+  const advice = instruction.replace(`"${grants.map(({ statement }) => statement).join("; ")};"`, "`GRANT …`");
   return h(
     `div.check.${failed ? "bad" : "warn"}`,
     badge(failed ? "bad" : "warn", failed ? t("Failed") : t("Warning")),
-    h("div", h("p", line.message), checkAdvice(line)),
+    h(
+      "div",
+      h("div", checkMessage({ name, message })),
+      advice && h("p.hint", renderAdvice(advice)),
+      conversion.length > 0 && [h("p.hint", t("This SQL blocks writes to each table on the source:")), sqlBlock(conversion)],
+    ),
   );
+}
+
+/** Separates the problems that `grants` solve from the `others`. Queries fail while the target's account lacks privileges. */
+export function splitByGrants(problems) {
+  const targetLacksGrants = problems.some(({ name, grants }) => name === "target_privilege" && grants.length > 0);
+  const needsGrants = ({ grants, code }) => grants.length > 0 || (targetLacksGrants && code === QUERY_FAILED);
+  return { grants: problems.filter(needsGrants), others: problems.filter((line) => !needsGrants(line)) };
+}
+
+/** Renders the script and the `problems`. Nearly every check fails for a new account, so those that need only grants are folded. */
+export function problemList(problems, renderProblem = (line) => h("li", checkLine(line))) {
+  const { grants: lacksGrants, others } = splitByGrants(problems);
+  return [
+    setupScript(problems),
+    lacksGrants.length > 0 &&
+      h(
+        "details.folded",
+        h("summary", t("Checks that need these grants: {n}", { n: lacksGrants.length })),
+        h("ul.checks", lacksGrants.map(renderProblem)),
+      ),
+    h("ul.checks", others.map(renderProblem)),
+  ];
+}
+
+export const canStart = ({ lines }) => lines.every((line) => line.state !== "failure" || concernsSwitch(line));
+
+function verdict(inspection) {
+  if (inspection.result) return badge("ok", t("The task can start"));
+  if (canStart(inspection)) return badge("warn", t("The task can start, but its switch would be blocked"));
+  return badge("bad", t("The task cannot start"));
 }
 
 /** Renders each pre-check problem below the line of `file` that it concerns. Clicking that line calls `jump(index)`. */
 export function checkList(inspection, file, jump) {
   const lines = file.split("\n");
   const entry = (line) => {
-    const at = findKeyLine(lines, line.setting);
+    const at = concernsSwitch(line) ? -1 : findKeyLine(lines, line.setting);
     const setting = () =>
       h("button.setting", { type: "button", onclick: () => jump(at) }, h("span.hint", at + 1), h("code", lines[at].trim()));
     return h("li", at >= 0 && setting(), checkLine(line));
@@ -41,9 +84,9 @@ export function checkList(inspection, file, jump) {
   const passed = new Set(inspection.lines.map((line) => line.name));
   for (const line of found) passed.delete(line.name);
   return [
-    h("p.verdict", inspection.result ? badge("ok", t("The task can start")) : badge("bad", t("The task cannot start"))),
-    h("ul.checks", found.map(entry)),
-    h("p.hint", t("Passed:"), " ", [...passed].sort().join(", ") || "–"),
+    h("p.verdict", verdict(inspection)),
+    problemList(found, entry),
+    h("div.hint", t("Passed:"), " ", shortenLists([...passed].sort().join(", ") || "–")),
   ];
 }
 

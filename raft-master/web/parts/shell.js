@@ -7,9 +7,22 @@ import { language, setLanguage, t } from "../i18n.js";
 import { ageMs, isStale, preference, store } from "../store.js";
 import { emptyState, renderInlineCode } from "./basics.js";
 import { dialog } from "./dialog.js";
+import { finishedMigration, hasEnded } from "./finish.js";
 import { quorumPanel } from "./quorum.js";
 
+/** Renders the last screen. The header keeps its position, so that its icon need not be loaded again. */
+const finalScreen = () => [
+  null,
+  h("header", h("div.inner", brand(), h("div.tools", languageToggle(), themeToggle()))),
+  h("main", { tabindex: -1 }, finishedMigration()),
+  notice(),
+  h("dialog"),
+];
+
+const notice = () => h("div.notice", { role: "status" }, store.notice && h("p", store.notice));
+
 export function pageShell(view) {
+  if (hasEnded()) return finalScreen();
   const skip = (event) => {
     event.preventDefault();
     document.querySelector("main").focus();
@@ -24,7 +37,7 @@ export function pageShell(view) {
     quorumLoss() && quorumPanel(quorumLoss(), error.message),
     h("main", { tabindex: -1, class: overview && isStale() && "stale" }, content),
     h("footer", session && footer(session)),
-    h("div.notice", { role: "status" }, store.notice && h("p", store.notice)),
+    notice(),
     dialog(),
   ];
 }
@@ -44,7 +57,7 @@ function loginBanner() {
 const brand = () => h("a.brand", { href: "#/" }, h("img", { src: "icon.svg", alt: "", width: 24, height: 24 }), "raft-dm");
 
 function navigation(view) {
-  const findings = store.overview?.findings ?? [];
+  const { findings = [], locks = [], standalone = true } = store.overview ?? {};
   const link = (section, text, number = 0) =>
     h(
       "a",
@@ -56,8 +69,9 @@ function navigation(view) {
     "nav",
     link("", t("Overview"), findings.filter((finding) => finding.severity === "Critical").length),
     link("sources", t("Sources")),
-    link("cluster", t("Cluster")),
-    link("locks", t("Shard locks"), findings.filter((finding) => finding.kind === "shard-lock").length),
+    (!standalone || view.section === "cluster") && link("cluster", t("Cluster")),
+    (locks.length > 0 || view.section === "locks") &&
+      link("locks", t("Shard locks"), findings.filter((finding) => finding.kind === "shard-lock").length),
     link("activity", t("Activity")),
   );
 }
@@ -105,10 +119,17 @@ function staleBanner() {
   );
 }
 
-function footer({ name, role, master, version }) {
+function describeAccess({ name, role, requiresToken }) {
+  if (name) return `${name} (${role})`;
+  return requiresToken
+    ? t("No TLS. Changes require the join token.")
+    : t("No TLS and no required token: anyone who can reach this port has full access");
+}
+
+function footer(session) {
+  const { master, version } = session;
   const served = t("Served by {master}, leader {leader}", { master, leader: store.overview?.leader ?? "?" });
-  const user = name
-    ? `${name} (${role})`
-    : t("No TLS: unless a join token is required, anyone who can reach this port has full access");
-  return [`raft-dm ${version}`, served, user].map((text) => h("span", text));
+  return [`raft-dm ${version}`, !store.overview?.standalone && served, describeAccess(session)]
+    .filter(Boolean)
+    .map((text) => h("span", text));
 }

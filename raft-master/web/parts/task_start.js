@@ -6,7 +6,7 @@ import { t } from "../i18n.js";
 import { inBackground, store } from "../store.js";
 import { definitionList, errorBox, field } from "./basics.js";
 import { confirmAction, radioGroup } from "./dialog.js";
-import { checkLine, checkProblems } from "./inspection.js";
+import { checkLine, checkProblems, concernsSwitch, problemList } from "./inspection.js";
 
 const MAX_DATABASES = 20;
 
@@ -75,29 +75,31 @@ function taskScope({ target }, inspection) {
   );
 }
 
-async function inspect(request, removeMeta) {
+async function inspect(request, removeMeta, sourceFiles) {
   const task = request.task ?? (await call("file", { task: request.stored })).file;
-  return callCheck("InspectTask", { task, removeMeta });
+  return callCheck("InspectTask", { task, removeMeta, sourceFiles });
 }
 
 /**
  * Opens the dialog. `taskInfo` has `task`, `mode`, `target` and `metaSchema`, and `request` holds the file or the name of a
- * stored task. Set `restart` for a paused task, and `inspection` if the pre-check has just run.
+ * stored task. Set `restart` for a paused task, and `inspection` if the pre-check has just run. `newSource` has the `id`
+ * and the `file` of a source to create first, and `created()`, which is called when that source exists.
  */
-export function confirmStartTask(taskInfo, request, { restart, inspection, after } = {}) {
+export function confirmStartTask(taskInfo, request, { restart, inspection, newSource, after } = {}) {
   let [from, time, scratchCheck] = ["position", "", null];
   const check = restart || inspection ? { value: inspection } : inBackground(() => inspect(request, false));
   // A deleted task may have left a checkpoint, from which a new task with its name resumes.
   const options = () => startOptions(taskInfo, restart || hasLine(check.value, "checkpoint"));
   const overwrites = () => from === "beginning" && taskInfo.mode !== "incremental";
-  const risks = () => checkProblems(check.value).filter((line) => line.state === "failure" || line.name === "target_rows");
+  const isRisk = (line) => (line.state === "failure" && !concernsSwitch(line)) || line.name === "target_rows";
+  const risks = () => checkProblems(check.value).filter(isRisk);
   const oninput = (event) => {
     time = event.target.value.replace("T", " ").padEnd(19, ":00");
     store.draw();
   };
   const choose = (value) => {
     from = value;
-    if (overwrites()) scratchCheck ??= inBackground(() => inspect(request, true));
+    if (overwrites()) scratchCheck ??= inBackground(() => inspect(request, true, newSource && [newSource.file]));
     Object.assign(store.dialog, { danger: from !== "position", confirm: overwrites() ? t("Overwrite and start") : t("Start") });
   };
   const flags = () => ({ position: [], time: ["--start-time", time || "TIME"], beginning: ["--remove-meta"] })[from];
@@ -109,16 +111,25 @@ export function confirmStartTask(taskInfo, request, { restart, inspection, after
       errorBox(check.error),
       from === "time" &&
         field(t("Time, in the source's time zone"), h("input", { type: "datetime-local", step: 1, required: true, oninput })),
-      from === "position" && risks().length > 0 && h("div", risks().map(checkLine)),
+      from === "position" && risks().length > 0 && h("div", problemList(risks())),
       overwrites() && overwriteWarning(scratchCheck),
     ],
     waiting: () => check.pending || (overwrites() && scratchCheck.pending),
     commands: () => [
+      ...(newSource ? [dmctlCommand("operate-source", "create", `${newSource.id}.yaml`)] : []),
       ...(restart ? [dmctlCommand("stop-task", taskInfo.task)] : []),
       dmctlCommand("start-task", flags(), `${taskInfo.task}.yaml`),
     ],
     confirm: t("Start"),
-    run: () => call("StartTask", { ...request, removeMeta: from === "beginning", startTime: from === "time" ? time : "" }),
+    async run() {
+      if (newSource) {
+        await call("OperateSource", { op: "StartSource", config: [newSource.file] });
+        newSource.created();
+        // The user can retry a failed start, and the source then exists.
+        newSource = null;
+      }
+      return call("StartTask", { ...request, removeMeta: from === "beginning", startTime: from === "time" ? time : "" });
+    },
     after,
   });
 }

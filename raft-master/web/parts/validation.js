@@ -119,14 +119,14 @@ export function validationSection(task, subtasks, rows) {
     "section.card.validation",
     heading(
       "h2",
-      t("Validation"),
+      [t("Compare each change"), " ", h("code.hint", "dmctl validation")],
       validated.some(isRunning)
         ? button(t("Stop validation"), () => stopValidation(task))
         : button(t("Start validation…"), () => confirmStartValidation(task)),
     ),
     validated.length
       ? table(titles, validated.map(line))
-      : emptyState(t("Validation is off: changed rows are not compared with the source.")),
+      : emptyState(t("Off. This optional check compares each row shortly after it has changed. A switch does not need it.")),
     h(
       "div",
       shown.map((row) => differingRow(task, subtasks, row)),

@@ -61,7 +61,8 @@ export function verificationSection(subtasks, ...actions) {
   const shown = tables.sort((a, b) => rank(a) - rank(b)).slice(0, MAX_TABLES);
   return h(
     "section.card.verification",
-    heading("h2", t("Table verification"), actions),
+    heading("h2", t("Verification"), actions),
+    h("p.hint.intro", t("A table is verified when a comparison has found all its rows equal on source and target.")),
     known.length > 0 &&
       definitionList(
         [t("Verified"), formatCount(verified)],

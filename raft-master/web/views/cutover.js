@@ -2,11 +2,13 @@
 import { callUnchecked } from "../api.js";
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
-import { button, emptyState, errorBox, heading, taskLink } from "../parts/basics.js";
+import { button, cutoverHref, emptyState, errorBox } from "../parts/basics.js";
 import { confirmFinish, undoSwitch } from "../parts/cutover_actions.js";
 import { switchPlanner } from "../parts/cutover_plan.js";
 import { canUndo, cutoverMarks, cutoverStatus, inStage, isSettled, isTargetInCharge } from "../parts/cutover_status.js";
 import { findingList } from "../parts/findings.js";
+import { cleanupCard, loadCleanup } from "../parts/finish.js";
+import { taskHeader } from "../parts/task_header.js";
 import { store } from "../store.js";
 
 /** How long the master holds a request. It responds immediately when the timeline grows. */
@@ -42,18 +44,18 @@ export function cutoverView(name) {
   }
 
   function draw() {
-    const title = [taskExists() ? taskLink(taskName()) : taskName(), " / ", t("Cutover")];
-    if (!response?.result)
-      return [heading("h1", title), response ? errorBox({ message: response.msg }) : emptyState(t("Loading…"))];
-    if (response.marks) return h("div.cutover", heading("h1", title), cutoverMarks(response.marks));
+    const header = (...buttons) => taskHeader(taskName(), cutoverHref, buttons);
+    if (!response?.result) return [header(), response ? errorBox({ message: response.msg }) : emptyState(t("Loading…"))];
+    if (response.marks) return h("div.cutover", header(), cutoverMarks(response.marks));
     const { cutover, error } = response;
     const tasks = [taskName(), ...(cutover?.reverse_tasks ?? [])];
     // The status card already shows the stage and its error.
     const isShown = (f) => tasks.includes(f.task) && f.severity === "Critical" && f.kind !== "cutover-stalled";
     return h(
       "div.cutover",
-      heading("h1", title, cutover && actions(response)),
+      header(cutover && actions(response)),
       findingList(store.overview.findings.filter(isShown)),
+      cutover && cleanupCard(cutover),
       cutover && cutoverStatus(cutover, error),
       canSwitch(cutover) && planner.draw(),
     );
@@ -69,6 +71,7 @@ export function cutoverView(name) {
     // Concurrent responses can arrive out of order.
     if (known && cutover?.id === known.id && cutover.timeline.length < known.timeline.length) return;
     response = next;
+    loadCleanup(cutover);
     if (isSettled(cutover) && (!planner || planner.previousId !== cutover?.id))
       planner = switchPlanner(taskName(), cutover, next.proposed);
   }

@@ -8,17 +8,24 @@ import { button, emptyState, errorBox, heading, tabs, taskHref } from "../parts/
 import { requireDatabases } from "../parts/database_picker.js";
 import { confirmAction } from "../parts/dialog.js";
 import { valueAt } from "../parts/form.js";
-import { checkList, checkProblems, routePreview } from "../parts/inspection.js";
+import { canStart, checkList, checkProblems, inFormTerms, routePreview } from "../parts/inspection.js";
+import { createNewSource, newSourceFile, probeNewSource } from "../parts/new_source.js";
+import { detectSettings, isUndecided, undecidedSettings } from "../parts/server_defaults.js";
 import { connectionReport, requireSourceFields, sourceForm } from "../parts/source_form.js";
-import { forgetProbe, probeSources } from "../parts/source_health.js";
+import { forgetProbe, probeOf, probeSources } from "../parts/source_health.js";
 import { shouldRun } from "../parts/state.js";
-import { requireTaskFields, taskForm, taskInstances } from "../parts/task_form.js";
+import { requireTaskFields, taskForm, taskInstances, toggleSource } from "../parts/task_form.js";
 import { confirmStartTask } from "../parts/task_start.js";
 import { hasRole, store } from "../store.js";
 
+/** The defaults are those of `dmctl migrate`. */
 const TEMPLATES = {
   task: `name: ""
 task-mode: all
+online-ddl: false
+objects: [views, routines, triggers, events]
+diff:
+  auto-repair: true
 target-database:
   host: ""
   port: 3306
@@ -30,7 +37,6 @@ block-allow-list:
     do-dbs: []
 `,
   source: `source-id: ""
-enable-gtid: true
 from:
   host: ""
   port: 3306
@@ -45,8 +51,8 @@ const BASE64_TEXT = /([\w+/]{24})[\w+/=]{200,}/;
 /** Unsaved edits, kept while the user visits other views. They may contain passwords, so they stay in memory only. */
 const drafts = new Map();
 
-/** Creates the editor for a `kind` of "task" or "source". Without `name`, it edits a new one. */
-export function editorView(kind, name) {
+/** Creates the editor for a `kind` of "task" or "source". Without `name`, it edits a new one, by default `withNewSource`. */
+export function editorView(kind, name, withNewSource) {
   const draftKey = JSON.stringify([kind, name]);
   const role = kind === "task" ? "operator" : "admin";
   /** `stored` is the file in the cluster, and `checked` is the text to which `inspection` applies. */
@@ -55,8 +61,11 @@ export function editorView(kind, name) {
     file: name ? null : TEMPLATES[kind],
     tree: null,
     mode: name ? "file" : "form",
-    panel: kind === "source" && !name ? "check" : "changes",
+    panel: !name ? "check" : "changes",
     filter: "",
+    undecided: name ? null : undecidedSettings(),
+    newSource: null,
+    checkedSwitch: name ? "" : "forward",
     queue: Promise.resolve(),
   };
   const changed = () => draft.file !== null && draft.file !== (name ? draft.stored : TEMPLATES[kind]);
@@ -89,13 +98,52 @@ export function editorView(kind, name) {
 
   function listDatabases() {
     if (draft.mode !== "form" || !draft.tree || !store.overview) return;
-    probeSources(taskInstances(draft.tree).map((instance) => String(instance?.["source-id"])));
+    probeSources(storedSources());
+  }
+
+  function storedSources() {
+    const ids = taskInstances(draft.tree).map((instance) => String(instance?.["source-id"]));
+    return ids.filter((id) => id !== draft.newSource?.tree["source-id"]);
+  }
+
+  /** The name of a new source must be unused, so it is added only when the overview has arrived. */
+  function load() {
+    if (withNewSource && !draft.newSource && hasRole("admin")) {
+      const newSource = createNewSource();
+      set({ newSource });
+      enqueue(() => applyAndParse([toggleSource(draft.tree, newSource.tree["source-id"])]));
+    }
+    withNewSource = false;
+    listDatabases();
+  }
+
+  /** Fills in the settings of a new form that depend on the servers. */
+  async function applyServerDefaults() {
+    if (draft.newSource) await probeNewSource(draft.newSource);
+    if (name || draft.mode !== "form") return;
+
+    const changes = [];
+    if (["tls", "gtid"].some((setting) => isUndecided(draft.undecided, setting)))
+      changes.push(...(await detectSettings(draft.tree, kind === "task" ? "target-database" : "from", draft.undecided)).changes);
+    const sources = [draft.newSource?.inspection, ...storedSources().map((id) => probeOf(id)?.value)].filter(Boolean);
+    const isCaseSensitive = sources.length > 0 && sources.every(({ server }) => server?.caseSensitive);
+    if (isCaseSensitive && draft.tree["case-sensitive"] === undefined) changes.push([["case-sensitive"], true]);
+    await applyAndParse(changes);
+  }
+
+  async function inspectTask(task) {
+    const mode = draft.tree["task-mode"];
+    const sourceFiles = draft.newSource ? [await newSourceFile(draft.newSource, mode)] : [];
+    const checksSwitch = draft.checkedSwitch && mode !== "full";
+    const cutover = checksSwitch ? { reverse: draft.checkedSwitch === "reverse" } : undefined;
+    return callCheck("InspectTask", { task, sourceFiles, cutover });
   }
 
   /** Parses the draft, and throws if the user has left out something that has no safe default. */
   async function requireComplete() {
     await applyAndParse();
     if (draft.mode === "form") (kind === "task" ? requireTaskFields : requireSourceFields)(draft.tree);
+    await applyServerDefaults();
     if (draft.mode === "form" || !name) requireDatabases(draft.tree);
   }
 
@@ -104,10 +152,8 @@ export function editorView(kind, name) {
     set({ busy: true });
     await requireComplete();
     const checked = draft.file;
-    const inspection = await (kind === "task"
-      ? callCheck("InspectTask", { task: checked })
-      : callCheck("InspectSource", { file: checked }));
-    set({ inspection, checked, panel: draft.panel === "tables" && inspection.result ? "tables" : "check" });
+    const inspection = await (kind === "task" ? inspectTask(checked) : callCheck("InspectSource", { file: checked }));
+    set({ inspection, checked, panel: draft.panel === "tables" && canStart(inspection) ? "tables" : "check" });
     // On a narrow screen, the results are below the form.
     document.querySelector(".panel .verdict")?.scrollIntoView({ block: "nearest" });
     return inspection.result;
@@ -133,10 +179,15 @@ export function editorView(kind, name) {
   async function startNew() {
     await runPreCheck();
     const { name: task, "task-mode": mode, "meta-schema": metaSchema = "dm_meta", "target-database": to } = draft.tree;
+    const newSource = draft.newSource && {
+      id: draft.newSource.tree["source-id"],
+      file: await newSourceFile(draft.newSource, mode),
+      created: () => set({ newSource: null }),
+    };
     confirmStartTask(
       { task, mode, metaSchema, target: `${to.host}:${to.port}` },
       { task: draft.file },
-      { inspection: draft.inspection, after: () => leaveAfterSave(taskHref(task)) },
+      { inspection: draft.inspection, newSource, after: () => leaveAfterSave(taskHref(task)) },
     );
   }
 
@@ -238,9 +289,11 @@ export function editorView(kind, name) {
     );
   }
 
+  const shownInspection = () => (draft.mode === "form" ? inFormTerms(draft.inspection) : draft.inspection);
+
   function results() {
-    if (kind === "source") return connectionReport(draft.inspection);
-    if (draft.panel === "check") return checkList(draft.inspection, draft.file, jumpToLine);
+    if (kind === "source") return connectionReport(shownInspection());
+    if (draft.panel === "check") return checkList(shownInspection(), draft.file, jumpToLine);
     return routePreview(draft.inspection, draft.filter, (filter) => set({ filter }));
   }
 
@@ -248,8 +301,8 @@ export function editorView(kind, name) {
     if (draft.mode === "form" && draft.tree) {
       const change = (...list) => enqueue(() => applyAndParse(list));
       return kind === "task"
-        ? taskForm(draft.tree, !name, checkProblems(draft.inspection), change)
-        : sourceForm(draft.tree, !name, change);
+        ? taskForm(draft, !name, checkProblems(shownInspection()), change, set)
+        : sourceForm(draft.tree, !name, change, draft.undecided);
     }
     const oninput = (event) => set({ file: event.target.value });
     const props = {
@@ -304,7 +357,7 @@ export function editorView(kind, name) {
   }
 
   function discard() {
-    set({ file: name ? draft.stored : TEMPLATES[kind] });
+    set({ file: name ? draft.stored : TEMPLATES[kind], newSource: null, undecided: name ? null : undecidedSettings() });
     return applyAndParse();
   }
 
@@ -319,5 +372,5 @@ export function editorView(kind, name) {
       set({ file, stored: file });
     });
   } else if (draft.mode === "form") enqueue(() => applyAndParse());
-  return { section: kind === "task" ? "" : "sources", title, draw, load: listDatabases, unsaved: () => drafts.size > 0 };
+  return { section: kind === "task" ? "" : "sources", title, draw, load, unsaved: () => drafts.size > 0 };
 }

@@ -7,11 +7,16 @@ import { emptyState, heading, progressBar, table, taskLink } from "../parts/basi
 import { sparkline } from "../parts/chart.js";
 import { doctorFindings, doctorSection, runDoctorIfDue } from "../parts/doctor.js";
 import { findingList } from "../parts/findings.js";
+import { finishedMigration } from "../parts/finish.js";
 import { loadFraction, timeLeft } from "../parts/load.js";
+import { migrationCard, migrationOf, phaseName } from "../parts/migration.js";
 import { formatLag, formatRate, stateBadge, subtaskList } from "../parts/state.js";
 import { hasRole, isStale, store } from "../store.js";
 
 const SPAN_MS = 10 * 60_000;
+
+/** With more tasks, the table shows the phases. */
+const MAX_MIGRATION_CARDS = 3;
 
 const hasProblems = (findings) => findings.some(({ severity }) => severity !== "Notice");
 
@@ -46,7 +51,8 @@ export function overviewView() {
       keyOf(subtask),
       taskLink(subtask.task),
       subtask.source,
-      subtask.worker || "–",
+      ...(store.overview.standalone ? [] : [subtask.worker || "–"]),
+      phaseName(migrationOf(subtask.task)),
       stateBadge(subtask),
       h("span.trend", loading ? progress() : [line("lagSeconds"), h("span", formatLag(subtask))]),
       h("span.trend", line("rowsPerSecond"), h("span", formatRate(subtask))),
@@ -54,20 +60,33 @@ export function overviewView() {
   }
 
   function tasks() {
-    const { subtasks, sources } = store.overview;
-    if (!subtasks.length) return emptyState(sources.length ? t("No tasks yet.") : t("No tasks yet. Add a source first."));
+    const { subtasks, standalone } = store.overview;
+    if (!subtasks.length) return emptyState(t("No tasks yet."));
     return table(
-      [t("Task"), t("Source"), t("Worker"), t("State"), `#${t("Lag or progress")}`, `#${t("Rows/s")}`],
+      [
+        t("Task"),
+        t("Source"),
+        ...(standalone ? [] : [t("Worker")]),
+        t("Phase"),
+        t("State"),
+        `#${t("Lag or progress")}`,
+        `#${t("Rows/s")}`,
+      ],
       list.visible(subtasks).map(row),
     );
   }
 
   function draw() {
-    const { findings, subtasks, sources } = store.overview;
+    const { findings, subtasks, sources, migrations } = store.overview;
+    const cards =
+      migrations.length > MAX_MIGRATION_CARDS ? [] : migrations.map((item) => migrationCard(item, taskLink(item.task)));
     return [
       heading("h1", hasProblems(findings) ? t("Needs attention") : t("Overview")),
+      hasProblems(findings) && findingList(findings),
+      finishedMigration(),
+      h("div", cards),
       !isStale() && !hasProblems(findings) && verdict(subtasks),
-      findingList(findings),
+      !hasProblems(findings) && findingList(findings),
       h(
         "section.card.tasks",
         heading(
@@ -76,7 +95,10 @@ export function overviewView() {
           list.search(subtasks),
           sources.length
             ? hasRole("operator") && h("a.button.primary", { href: "#/new/task" }, t("New task"))
-            : hasRole("admin") && h("a.button.primary", { href: "#/new/source" }, t("New source")),
+            : hasRole("admin") && [
+                h("a.button", { href: "#/new/source" }, t("New source")),
+                h("a.button.primary", { href: "#/new/migration" }, t("New migration")),
+              ],
         ),
         tasks(),
         list.rest(subtasks),

@@ -35,6 +35,7 @@ pub(crate) async fn get_overview(
     let is_task = |name: &str| task.is_empty() || name == task;
     let is_source = |id: &String| sources.is_empty() || sources.contains(id);
     response.subtasks.retain(|s| is_task(&s.task) && is_source(&s.source));
+    response.migrations.retain(|migration| response.subtasks.iter().any(|s| s.task == migration.task));
     response.locks.retain(|lock| is_task(&lock.task));
     response.cutovers.retain(|c| is_task(&c.task) || c.reverse_tasks.contains(&task));
 

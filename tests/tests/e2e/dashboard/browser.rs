@@ -171,14 +171,39 @@ impl Browser {
 
     /// Replaces the content of the field with this label, and moves the focus out of the field.
     pub(super) async fn fill(&self, label: &str, text: &str) -> Result<()> {
-        self.send_keys(label, &format!("{SELECT_ALL}{text}{TAB}")).await
+        self.fill_within("body", label, text).await
+    }
+
+    /// Fills the field with this label inside the selector `within`.
+    pub(super) async fn fill_within(&self, within: &str, label: &str, text: &str) -> Result<()> {
+        self.send_keys_within(within, label, &format!("{SELECT_ALL}{text}{TAB}")).await
     }
 
     /// Presses keys in the field with this label.
     pub(super) async fn send_keys(&self, label: &str, keys: &str) -> Result<()> {
-        let script = "return [...document.querySelectorAll('input, textarea, select')]
+        self.send_keys_within("body", label, keys).await
+    }
+
+    async fn send_keys_within(&self, within: &str, label: &str, keys: &str) -> Result<()> {
+        let script = "return [...document.querySelectorAll(`${arguments[1]} :is(input, textarea, select)`)]
             .find(e => (e.labels[0]?.innerText ?? e.ariaLabel ?? '').startsWith(arguments[0]))";
-        self.act_on_element(script, &[label], "value", json!({"text": keys})).await
+        self.act_on_element(script, &[label, within], "value", json!({"text": keys})).await
+    }
+
+    /// Clicks "Save as a file" inside the selector `within`, and returns the content of the SQL file.
+    pub(super) async fn download(&self, within: &str) -> Result<String> {
+        let directory = Scratch::new("downloads")?;
+        let behavior = json!({"behavior": "allow", "downloadPath": directory.path()});
+        self.devtools("Browser.setDownloadBehavior", behavior).await?;
+        self.click(within, "Save as a file").await?;
+
+        wait_until_value(WAIT_TIMEOUT, "the saved file", async || {
+            let mut paths = std::fs::read_dir(directory.path())?.flatten().map(|entry| entry.path());
+            let path =
+                paths.find(|path| path.extension().is_some_and(|end| end == "sql")).context("no file")?;
+            Ok(Some(std::fs::read_to_string(path)?).filter(|text| !text.is_empty()))
+        })
+        .await
     }
 
     /// Presses a key in the focused element.

@@ -10,7 +10,10 @@ use dm_tests::{
 use mysql_async::{Conn, prelude::Queryable as _};
 use serde_json::{Value, json};
 
-use super::browser::{Browser, WAIT_TIMEOUT};
+use super::{
+    browser::{Browser, WAIT_TIMEOUT},
+    migration::open_private_page,
+};
 
 const PASSWORD: &str = "cutover-test";
 /// Blocks while the file `hook.hold` exists.
@@ -101,7 +104,7 @@ async fn check_objects(fixture: &Fixture, browser: &Browser, page: &str) -> Resu
     fixture.source.run(&["CREATE VIEW shop.`<b>stray` AS SELECT 2"]).await?;
     let api = TaskApi(fixture.cluster.member("m1")?.addr());
     api.send(202, "POST", "/diff", Value::Null).await?;
-    browser.open(&format!("{page}/diff")).await?;
+    browser.open(&format!("{page}/verification")).await?;
     browser.wait_for_text(".diff-summary .heading", &["Different"]).await?;
     browser.wait_for_text(".diff-objects", &["<b>stray", "Different"]).await?;
     browser.screenshot("diff-objects").await?;
@@ -172,6 +175,7 @@ async fn check_back_and_finish(fixture: &Fixture, browser: &Browser) -> Result<(
     browser.confirm("Finish").await?;
     browser.click("header", "中文").await?;
     browser.wait_for_text(SUMMARY, &["已完成", "当前以上游为准"]).await?;
+    browser.wait_for_text(".cleanup", &["mover"]).await?;
     browser.screenshot("cutover-chinese").await?;
     check_in_charge(&fixture.source, &fixture.target).await
 }
@@ -245,10 +249,8 @@ mod extended {
         let (user, browser) = tokio::try_join!(crate::migrate::user::User::new(), Browser::start())?;
         let run = user.migrate(&["--reverse", "--admin", "root", "--stop-writes", "databases"])?;
         run.wait_for(&["ready to switch"]).await?;
-        let address = String::from_iter(run.after("http://")?.chars().take_while(|c| *c != '/'));
-        let token = fs::read_to_string(run.after("export DM_DATA_DIR=")? + "/token")?;
-        browser.open(&format!("http://admin:{}@{address}/dashboard/login", token.trim())).await?;
-        browser.open(&format!("http://{address}/dashboard/#/tasks/shop/cutover")).await?;
+        let page = open_private_page(&browser, &run).await?;
+        browser.open(&format!("{page}#/tasks/shop/cutover")).await?;
         browser.click(".planner", "Check").await?;
         browser.click(".checklist", "Switch").await?;
         browser

@@ -76,7 +76,7 @@ mod extended {
                 .open(&format!("http://{}/dashboard/#/tasks/shop", fixture.cluster.member("m1")?.addr()))
                 .await?;
             browser.wait_for_text(".verification", &["Never verified 2"]).await?;
-            browser.click("main", "Diff").await?;
+            browser.click("main", "Verification").await?;
             check_progress_and_stop(&fixture, &browser).await?;
             check_differences(&browser).await?;
             check_repair(&fixture, &browser).await

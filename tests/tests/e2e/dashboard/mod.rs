@@ -7,6 +7,7 @@ mod browser;
 mod cutover;
 mod diff;
 mod incidents;
+mod migration;
 mod on_call;
 mod reload;
 mod task_lifecycle;

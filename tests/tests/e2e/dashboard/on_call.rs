@@ -30,9 +30,10 @@ async fn add_source(source: &Database, browser: &Browser) -> Result<()> {
 
     browser.fill("Password", PASSWORD).await?;
     browser.click("main", "Test connection").await?;
-    let grants = browser.wait_for_text(".connection .sql code", &["GRANT", "REPLICATION SLAVE"]).await?;
+    browser.wait_for_text(".connection .sql code", &["GRANT", "REPLICATION SLAVE"]).await?;
     browser.screenshot("source-form").await?;
-    source.run(&grants.split_terminator(';').collect::<Vec<_>>()).await?;
+    let script = browser.download(".connection").await?;
+    source.run(&Vec::from_iter(script.lines().filter(|line| !line.starts_with("--")))).await?;
     browser.click("main", "Test connection").await?;
     browser.wait_for_script("return !!document.querySelector('.connection:not(:has(.sql)) .ok')").await?;
     browser.wait_for_text(".connection", &["5.7.", DATABASE, "shop2"]).await?;
@@ -41,11 +42,20 @@ async fn add_source(source: &Database, browser: &Browser) -> Result<()> {
     browser.wait_for_text(".health", &["Healthy"]).await.map(drop)
 }
 
+/// Clears the form's defaults: the account may read only tables, and skipped rows must stay different.
+async fn select_only_tables(browser: &Browser) -> Result<()> {
+    for choice in ["Views", "Routines", "Triggers", "Scheduled events", "Repair tables"] {
+        browser.click(".form", choice).await?;
+    }
+    Ok(())
+}
+
 async fn add_task(target: &Database, browser: &Browser) -> Result<()> {
     browser.click("main", "New task").await?;
     browser.fill("Name", "shop").await?;
     fill_connection(browser, target, "root", target.password()).await?;
     browser.click(".form", "old").await?;
+    select_only_tables(browser).await?;
     browser.click("main", "Start").await?;
     browser.wait_for_text(".error", &["Select at least one database"]).await?;
     browser.click(".databases", DATABASE).await?;
@@ -56,7 +66,7 @@ async fn add_task(target: &Database, browser: &Browser) -> Result<()> {
     browser.wait_for_text("main", &["Replicating"]).await?;
     browser.wait_for_text(".times", &["UTC+5:30"]).await?;
     browser.click("nav", "Overview").await?;
-    browser.wait_for_text(".doctor", &["UTC+5:30", "master"]).await.map(drop)
+    browser.wait_for_text(".doctor", &["UTC+5:30", "Warning"]).await.map(drop)
 }
 
 /// Waits until the target has these customer names and this number of orders.
@@ -109,6 +119,7 @@ async fn check_start_from_scratch(fixture: &Fixture, browser: &Browser) -> Resul
     browser.fill("Name", "shop").await?;
     fill_connection(browser, &fixture.target, "root", fixture.target.password()).await?;
     browser.click(".form", "old").await?;
+    select_only_tables(browser).await?;
     browser.click(".databases", DATABASE).await?;
     browser.click("main", "Start").await?;
     browser.click("dialog", "Start from scratch").await?;

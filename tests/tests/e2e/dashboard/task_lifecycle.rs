@@ -10,7 +10,7 @@ use super::browser::{Browser, END, WAIT_TIMEOUT};
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 async fn add_source(browser: &Browser, source: &Database) -> Result<()> {
-    browser.wait_for_text("main", &["Nothing needs attention", "Add a source first"]).await?;
+    browser.wait_for_text("main", &["Nothing needs attention", "No tasks yet"]).await?;
     browser.click("main", "New source").await?;
     browser.click(".editor", "File").await?;
     browser.click(".panel", "Changes").await?;
@@ -37,6 +37,9 @@ async fn fill_task_form(browser: &Browser, target: &Database) -> Result<()> {
     }
     browser.fill("Names or patterns", "shop").await?;
     browser.click(".form", "shop-1").await?;
+    // A later step corrupts a row with a trigger on the target, and that row must stay different.
+    browser.click(".form", "Triggers").await?;
+    browser.click(".form", "Repair tables").await?;
     browser.click("main", "Check").await?;
     browser.wait_for_text(".checks li", &["target-database:", "Failed", "Access denied"]).await?;
     browser.wait_for_text("fieldset:has([type=password])", &["Access denied"]).await?;
@@ -101,7 +104,7 @@ async fn check_graphs(browser: &Browser, source: &Database) -> Result<()> {
     wait_until(WAIT_TIMEOUT, "a rate in rows per second", async || {
         source.run(&["UPDATE shop.orders SET amount = amount + 1 WHERE id <= 500"]).await?;
         let script =
-            "return Number(document.querySelectorAll('.card dd')[4].innerText.replace(',', '')) >= 200";
+            "return Number(document.querySelectorAll('.card dd')[3].innerText.replace(',', '')) >= 200";
         Ok(browser.run_script(script, &[]).await? == true)
     })
     .await?;
@@ -111,6 +114,7 @@ async fn check_graphs(browser: &Browser, source: &Database) -> Result<()> {
 /// Starts validation, corrupts a row on the target, and verifies that the page shows the difference and can
 /// ignore it.
 async fn check_validation(browser: &Browser, source: &Database, target: &Database) -> Result<()> {
+    browser.click("nav", "Verification").await?;
     browser.click(".validation", "Start validation").await?;
     browser.confirm("Start").await?;
     browser.wait_for_text(".validation table", &["Running", ".0000"]).await?;
@@ -123,15 +127,20 @@ async fn check_validation(browser: &Browser, source: &Database, target: &Databas
     let differs = browser.wait_for_text(".differs", &["name"]).await?;
     ensure!(differs == format!("name uno {MARKUP}"), "{differs}");
     browser.wait_for_text(".sides", &["city 上海 上海"]).await?;
+    browser.wait_for_script("return !document.querySelector('main img')").await?;
+    browser.screenshot("verification").await?;
+    browser.click("nav", "Status").await?;
     browser
         .wait_for_text(".finding", &["Critical", "rows differ", "dmctl validation show-error shop"])
         .await?;
-    browser.wait_for_script("return !document.querySelector('main img')").await?;
     browser.screenshot("task").await?;
+    browser.click(".finding", "Show rows").await?;
     browser.click(".difference", "Ignore").await?;
     browser.wait_for_text("dialog", &["The row stays different"]).await?;
     browser.confirm("Ignore").await?;
-    browser.wait_for_script("return !document.querySelector('.difference, .finding, dialog[open]')").await
+    browser.wait_for_script("return !document.querySelector('.difference, dialog[open]')").await?;
+    browser.click("nav", "Status").await?;
+    browser.wait_for_script("return !document.querySelector('.finding')").await
 }
 
 async fn edit_running_task(browser: &Browser, cluster: &Cluster) -> Result<()> {

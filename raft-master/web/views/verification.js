@@ -1,13 +1,15 @@
-// The running or the last diff of a task.
+// Whether the target equals the source: the state of the tables, and the two comparisons that a user can start.
 import { translateAdvice } from "../advice.js";
-import { call } from "../api.js";
+import { call, callUnchecked } from "../api.js";
 import { h } from "../dom.js";
 import { formatCount, formatDateTime } from "../format.js";
 import { t } from "../i18n.js";
-import { badge, button, definitionList, emptyState, errorBox, heading, progressBar, taskLink } from "../parts/basics.js";
+import { badge, button, definitionList, emptyState, errorBox, heading, progressBar, verificationHref } from "../parts/basics.js";
 import { confirmRepair, confirmStartDiff, confirmStopDiff } from "../parts/diff_actions.js";
 import { diffObjects } from "../parts/diff_objects.js";
 import { differingRows, diffTableBrowser, fractionRead, sortTables, sumOf } from "../parts/diff_tables.js";
+import { replicates, taskHeader } from "../parts/task_header.js";
+import { validationSection } from "../parts/validation.js";
 import { verificationSection } from "../parts/verification.js";
 import { hasRole, store } from "../store.js";
 
@@ -47,8 +49,8 @@ function summary(diff, result, selectedSources) {
   const finishedAt = Math.max(...diff.sources.map((progress) => progress.finished_at_ms));
   const selection = [selectedSources, diff.selected_tables].map(listNames).filter(Boolean).join(": ");
   return h(
-    "section.card.diff-summary",
-    heading("h2", isRunning(diff) ? t("Progress") : t("Last result"), outcomeBadges(diff, result)),
+    "div.diff-summary",
+    heading("h3", isRunning(diff) ? t("Progress") : t("Last result"), outcomeBadges(diff, result)),
     isRunning(diff) && progressBar(t("Progress"), fractionRead(diff.sources)),
     definitionList(
       [t("Started"), formatDateTime(diff.started_at_ms)],
@@ -68,35 +70,42 @@ function summary(diff, result, selectedSources) {
   );
 }
 
-export function diffView(task) {
+export function verificationView(task) {
   /** `diff` has the latest totals, and `details` is the latest response with tables. */
   let [diff, details, error, isFetching, nextFetchAt] = [null, null, null, false, 0];
+  let differingChanges = [];
   const renderTables = diffTableBrowser();
   const subtasks = () => store.overview.subtasks.filter((subtask) => subtask.task === task);
   const hasCurrentDetails = () => details?.id === diff.id && details.stage === diff.stage;
 
   function draw() {
-    const [all, title] = [subtasks(), [taskLink(task), " / ", t("Diff")]];
-    if (!all.length || !diff) return [heading("h1", title), emptyState(all.length ? t("Loading…") : t("Task not found."))];
+    const all = subtasks();
+    const header = taskHeader(task, verificationHref);
+    if (!all.length || !diff) return [header, emptyState(all.length ? t("Loading…") : t("Task not found."))];
     const result = diff.stage === "DIFF_FINISHED" && hasCurrentDetails() ? details : null;
     const sources = diff.sources.length < all.length ? diff.sources.map(({ source }) => source) : [];
     const canRepair = result?.tables.some(differingRows);
     return [
-      heading(
-        "h1",
-        title,
-        canRepair && button(t("Repair…"), () => confirmRepair(task, sources, result), { style: "primary" }),
-        isRunning(diff)
-          ? button(t("Stop diff…"), () => confirmStopDiff(task))
-          : button(t("Compare…"), () => confirmStartDiff(task), { style: canRepair ? "" : "primary" }),
+      header,
+      verificationSection(all),
+      h(
+        "section.card.comparison",
+        heading(
+          "h2",
+          [t("Compare all rows"), " ", h("code.hint", "dmctl diff")],
+          canRepair && button(t("Repair…"), () => confirmRepair(task, sources, result), { style: "primary" }),
+          isRunning(diff)
+            ? button(t("Stop diff…"), () => confirmStopDiff(task))
+            : button(t("Compare…"), () => confirmStartDiff(task), { style: canRepair ? "" : "primary" }),
+        ),
+        diff.stage === "DIFF_NONE"
+          ? emptyState(t("No diff has been started. A diff compares every row while the task runs."))
+          : summary(diff, result, sources),
       ),
-      diff.stage === "DIFF_NONE"
-        ? h("section.card", emptyState(t("No diff has been started. A diff compares every row while the task runs.")))
-        : summary(diff, result, sources),
       errorBox(error),
       diffObjects(diff.sources),
       h("div", details?.id === diff.id && details.tables.length > 0 && renderTables(details.tables)),
-      verificationSection(all),
+      replicates(all[0].mode) && validationSection(task, all, differingChanges),
     ];
   }
 
@@ -114,13 +123,21 @@ export function diffView(task) {
     store.draw();
   }
 
+  async function loadDifferingChanges(options) {
+    const differs = hasRole("operator") && subtasks().some((subtask) => subtask.rowsDiffering);
+    // Even if one source has no worker and the call fails, the response has the rows of the other sources.
+    const response = differs && (await callUnchecked("GetValidationError", { taskName: task, errState: "NewErr" }, options));
+    differingChanges = response ? response.error : [];
+  }
+
   async function load(options) {
     if (!subtasks().length) return;
     diff = await call("GetDiff", { task }, options);
+    await loadDifferingChanges(options);
     const isDue = !hasCurrentDetails() || (isRunning(diff) && performance.now() >= nextFetchAt);
     // This is not awaited, because a slow worker must not make the entire page stale.
     if (isDue && !isFetching) loadDetails();
   }
 
-  return { section: "", title: () => `${task} · ${t("Diff")}`, draw, load };
+  return { section: "", title: () => `${task} · ${t("Verification")}`, draw, load };
 }
