@@ -217,7 +217,8 @@ pub struct SwitchArgs {
     /// Accept the blocker with this name, which the checklist shows; can be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = Risk::NAMES)]
     pub allow: Vec<String>,
-    /// Also print the purpose of each privilege, each check of the switch that has passed, and all differing variables
+    /// Also print the purpose of each privilege, each check of the switch that has passed, all differing variables, and
+    /// longer lists of names
     #[arg(long)]
     pub verbose: bool,
     /// Do not ask before the switch

@@ -12,7 +12,8 @@ use dm_proto::error::Code;
 use dm_proto::pb::{CheckLine, InspectTaskRequest, InspectTaskResponse, TableRoute};
 use serde_json::json;
 
-const MAX_PRINTED_TABLES: usize = 100;
+/// A longer list would push the warnings off the screen, so it needs `--verbose`.
+const MAX_PRINTED_TABLES: usize = 10;
 
 impl Migration {
     /// Runs the pre-check.
@@ -101,12 +102,15 @@ impl Migration {
             let target = format!("{}.{}", t.target_schema, t.target_table);
             (source, target)
         };
-        for (source, target) in response.tables.iter().take(MAX_PRINTED_TABLES).map(qualified_names) {
+        let is_verbose = self.plan.args.switch.verbose;
+        let limit = if is_verbose { usize::MAX } else { MAX_PRINTED_TABLES };
+        for (source, target) in response.tables.iter().take(limit).map(qualified_names) {
             let text = if source == target { source } else { format!("{source} -> {target}") };
             self.console.detail(&text);
         }
-        if count > MAX_PRINTED_TABLES {
-            self.console.detail(&format!("and {}", pluralise(count - MAX_PRINTED_TABLES, "more table")));
+        if let unlisted @ 1.. = count - response.tables.len().min(limit) {
+            let hint = if is_verbose { "" } else { " (see --verbose)" };
+            self.console.detail(&format!("and {}{hint}", pluralise(unlisted, "more table")));
         }
 
         let tables = response

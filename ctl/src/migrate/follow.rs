@@ -159,7 +159,7 @@ impl Migration {
 
     fn report_readiness(&self, checks: &[CutoverCheck], advised: &CutoverOptions) {
         let task = &self.plan.task;
-        let lines = render_checklist(checks, true, &self.console.screen());
+        let lines = render_checklist(checks, self.plan.args.switch.verbose, &self.console.screen());
         if checks.iter().any(CutoverCheck::is_blocker) {
             self.console.entry(
                 Tone::Warning,

@@ -123,7 +123,12 @@ impl WarningDigest {
 
 /// Renders the message and the advice as one paragraph.
 fn render_complete(warning: &CutoverCheck, verbose: bool, screen: &Screen) -> Vec<Line> {
-    let message = if verbose { warning.message.clone() } else { shorten_name_lists(&warning.message) };
+    let mut message = if verbose { warning.message.clone() } else { shorten_name_lists(&warning.message) };
+    // A log has room for the name of the check, by which a script can select warnings.
+    if screen.is_pipe() {
+        message = format!("{} {message}", warning.name);
+    }
+
     if warning.advice.is_empty() {
         return render_warning(&message, screen);
     }
