@@ -676,9 +676,6 @@ export const zh = {
   "Source {source} already exists. Select it, or choose another name.": "数据源 {source} 已存在。请选择它，或换一个名称。",
   "Run as an administrator on the source:": "请以管理员身份在上游执行：",
   "Run as an administrator on the target:": "请以管理员身份在下游执行：",
-  Both: "全部",
-  "Missing grants and settings": "缺少的授权和设置",
-  Server: "服务器",
   "No TLS. Changes require the join token.": "未启用 TLS。修改操作需要加入令牌。",
   "No TLS and no required token: anyone who can reach this port has full access":
     "未启用 TLS，也不要求令牌：能访问此端口的任何人都拥有全部权限",

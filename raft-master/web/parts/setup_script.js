@@ -1,11 +1,7 @@
-// Combines the grants and settings that all checks ask for into one script.
+// Combines the grants and settings that all checks ask for into one script for each server.
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
-import { store } from "../store.js";
-import { copyableCommand, heading, saveButton, tabs } from "./basics.js";
-
-/** The server whose part of the script is shown, or "both". */
-let shownSide = "both";
+import { copyableCommand, heading, saveButton } from "./basics.js";
 
 /** Combines the GRANT statements that have the same object and account, as `dmctl migrate` does. */
 function mergeGrants(statements) {
@@ -40,33 +36,23 @@ function serverScript(problems, onTarget) {
   return [...steps, ...(needsUtf8 ? ["SET NAMES utf8mb4;"] : []), ...statements];
 }
 
-/** Renders the script that solves the `problems` of a check, or nothing if they need none. */
+/**
+ * Renders the scripts that solve the `problems` of a check. Each server has its own, because the source's account must
+ * not get the target's write privileges from a file that is run as a whole.
+ */
 export function setupScript(problems) {
-  const parts = [
+  const scripts = [
     { side: "source", title: t("Run as an administrator on the source:"), lines: serverScript(problems, false) },
     { side: "target", title: t("Run as an administrator on the target:"), lines: serverScript(problems, true) },
   ].filter(({ lines }) => lines.length > 0);
-  if (!parts.length) return null;
 
-  const shown = parts.length > 1 && shownSide !== "both" ? parts.filter(({ side }) => side === shownSide) : parts;
-  const text = shown.map(({ title, lines }) => [`-- ${title}`, ...lines].join("\n")).join("\n\n");
-  const choices = [
-    ["both", t("Both")],
-    ["source", t("Source")],
-    ["target", t("Target")],
-  ];
-  const choose = (side) => {
-    shownSide = side;
-    store.draw();
-  };
-  return h(
-    "div.script",
-    heading(
-      "h3",
-      t("Missing grants and settings"),
-      parts.length > 1 && tabs(t("Server"), choices, shownSide, choose),
-      saveButton(shown.length > 1 ? "setup.sql" : `setup-${shown[0].side}.sql`, text),
-    ),
-    h("div.sql", copyableCommand(text)),
-  );
+  return scripts.map(({ side, title, lines }) => {
+    const text = lines.join("\n");
+    const saved = `-- ${title}\n${text}`;
+    return h(
+      `div.script.on-${side}`,
+      heading("h3", title, saveButton(`${side}.sql`, saved)),
+      h("div.sql", copyableCommand(text)),
+    );
+  });
 }

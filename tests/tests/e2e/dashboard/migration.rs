@@ -41,16 +41,19 @@ async fn fill_migration_form(browser: &Browser, user: &User, cluster: &Cluster) 
     browser.click("main", "Check").await
 }
 
-/// Saves the page's script and runs each part on its server, until a check needs no grant. Returns the scripts.
+/// Saves the page's scripts and runs each on its server, until a check needs no grant. Returns the SQL of each round.
 async fn follow_scripts(browser: &Browser, user: &User) -> Result<Vec<String>> {
     let mut scripts = Vec::new();
     while browser.text(".script").await?.contains("GRANT") && scripts.len() < 4 {
-        let script = browser.download(".script").await?;
-        let (source, target) =
-            script.split_once("-- Run as an administrator on the target:").unwrap_or((&script, ""));
-        run_in_client(&user.source, &[], source.as_bytes()).await?;
-        run_in_client(&user.target, &[], target.as_bytes()).await?;
-        scripts.push(script);
+        let mut round = String::new();
+        for (selector, server) in [(".on-source", &user.source), (".on-target", &user.target)] {
+            if !browser.text(selector).await?.is_empty() {
+                let script = browser.download(selector).await?;
+                run_in_client(server, &[], script.as_bytes()).await?;
+                round += &script;
+            }
+        }
+        scripts.push(round);
 
         browser.click("main", "Check").await?;
         browser.wait_for_script("return !document.querySelector('main [aria-disabled=true]')").await?;

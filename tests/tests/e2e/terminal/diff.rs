@@ -38,7 +38,8 @@ async fn check_repair(fixture: &Fixture, terminal: &Terminal) -> Result<()> {
         let (text, code) = terminal.wait_for_exit().await?;
         ensure!(code == expected_code && text.contains(conclusion), "{text}");
     }
-    terminal.run_until("dmctl top | cat", &["shop on s1", "1 verified", "ALL EQUAL", " ago"]).await?;
+    let top = terminal.run_until("dmctl top | cat", &["shop on s1", "1 verified", " ago"]).await?;
+    find_line(&top, &["VERIFICATION", "ALL EQUAL"])?;
     fixture.wait_equal(WAIT_TIMEOUT, &["shop"]).await
 }
 
