@@ -82,7 +82,7 @@ async fn text_has_the_plan_the_timeline_and_the_next_commands() {
         ..Default::default()
     };
     assert_eq!(master.cutover.lock().current.options, Some(options));
-    assert_in_order(&out, &["WARNING", "Run a diff.", "app@%", OPEN_SQL, "unproven", "entered preparing"]);
+    assert_in_order(&out, &[OPEN_SQL, "WARNING", "Run a diff.", "app@%", "unproven", "entered preparing"]);
     assert_in_order(&out, &["entered switched", "unproven", "0.420 s", "old.1:7", "new.1:7"]);
     assert_in_order(&out, &["dmctl cutover t1 --back --stop-writes hook --timeout 1.5s", "t1 --finish"]);
     assert!(out.matches("entered").count() == 4 && !out.contains('\u{1b}'), "{out}");

@@ -10,7 +10,7 @@ pub fn describe_unknown_statements(reason: &str) -> Problem {
     Problem::warning(
         UNTRIED_STATEMENTS_ITEM,
         format!("no statement of the application can be tried: {reason}"),
-        "Record a slow or general query log, for `check-queries --queries FILE` after the copy.",
+        "Record a slow or general query log, which check-queries can try after the copy.",
     )
 }
 

@@ -1,8 +1,10 @@
 //! Renders the plan of a switch that is about to begin. Everything that bears on the decision must be on
 //! the screen together with the question, so long material comes first and may scroll away.
 
-use super::plan::{render_accounts, render_checklist, render_consequences, render_reopening_sql};
-use super::{render_hanging, server_name};
+use super::plan::{
+    render_accounts, render_checklist, render_consequences, render_label, render_reopening_sql,
+};
+use super::{render_hanging, render_statements, server_name};
 use crate::name_lists::shorten_name_lists;
 use crate::terminal::{Line, Screen, Tone, pluralise};
 use crate::view::blocks::{join_blocks, paragraph};
@@ -29,10 +31,11 @@ pub(crate) fn render_decision(plan: &OperateCutoverResponse, verbose: bool, scre
     }
     closing.extend(render_consequences(&plan.options.clone().unwrap_or_default(), screen));
 
-    let (mut warnings, mut above): (Vec<_>, Vec<_>) =
-        plan.checks.iter().cloned().partition(|check| check.state() != CutoverCheckState::CutoverCheckPassed);
-    // What needs an action comes before what merely differs.
-    warnings.sort_by_key(|warning| warning.is_consequence);
+    let is_passed = |check: &CutoverCheck| check.state() == CutoverCheckState::CutoverCheckPassed;
+    let (mut above, mut warnings): (Vec<_>, Vec<_>) =
+        plan.checks.iter().cloned().partition(|check| is_passed(check) && !check.is_consequence);
+    // What needs an action comes before what merely differs, and the notes come last.
+    warnings.sort_by_key(|warning| (is_passed(warning), warning.is_consequence));
     let room = screen.rows.saturating_sub(closing.len() + RESERVED_LINES).max(MIN_WARNING_LINES);
     let digest = WarningDigest::fit(&warnings, room, verbose, screen);
     above.extend(digest.incomplete);
@@ -78,7 +81,7 @@ fn render_account_count(servers: &[CutoverServer], screen: &Screen) -> Vec<Line>
     paragraph(Tone::Strong, &text, screen)
 }
 
-/// The warnings as they appear directly above the question.
+/// The warnings and the notes as they appear directly above the question.
 #[derive(Default)]
 struct WarningDigest {
     lines: Vec<Line>,
@@ -87,33 +90,35 @@ struct WarningDigest {
 }
 
 impl WarningDigest {
-    /// Abridges the longest warnings until all fit into `room` lines.
+    /// Abridges the longest warnings until all fit into `room` rows.
     fn fit(warnings: &[CutoverCheck], room: usize, verbose: bool, screen: &Screen) -> Self {
-        let longest = warnings.iter().map(|warning| render_complete(warning, verbose, screen).len()).max();
-        for max_lines in (1..=longest.unwrap_or(1)).rev() {
-            let digest = Self::with_limit(warnings, max_lines, verbose, screen);
-            if digest.lines.len() <= room {
+        let heights =
+            warnings.iter().map(|warning| count_rows(&render_complete(warning, verbose, screen), screen));
+        let greatest_height = heights.max().unwrap_or(1).clamp(1, room);
+        for max_rows in (1..=greatest_height).rev() {
+            let digest = Self::with_limit(warnings, max_rows, verbose, screen);
+            if count_rows(&digest.lines, screen) <= room {
                 return digest;
             }
         }
 
-        // There are more warnings than lines.
-        let (shown, omitted) = warnings.split_at(room - 1);
+        // There are more warnings than rows.
+        let (shown, omitted) = warnings.split_at(warnings.len().min(room - 1));
         let mut digest = Self::with_limit(shown, 1, verbose, screen);
         let text = format!("{} above", pluralise(omitted.len(), "more warning"));
-        digest.lines.extend(render_warning(&text, screen));
+        digest.lines.push(Line::styled(Tone::Warning, "WARNING  ").with_span(Tone::Plain, text));
         digest.incomplete.extend_from_slice(omitted);
         digest
     }
 
-    fn with_limit(warnings: &[CutoverCheck], max_lines: usize, verbose: bool, screen: &Screen) -> Self {
+    fn with_limit(warnings: &[CutoverCheck], max_rows: usize, verbose: bool, screen: &Screen) -> Self {
         let mut digest = Self::default();
         for warning in warnings {
             let complete = render_complete(warning, verbose, screen);
-            if complete.len() <= max_lines && warning.statements.is_empty() {
+            if count_rows(&complete, screen) <= max_rows {
                 digest.lines.extend(complete);
             } else {
-                digest.lines.extend(render_abridged(warning, max_lines, screen));
+                digest.lines.extend(render_abridged(warning, max_rows, screen));
                 digest.incomplete.push(warning.clone());
             }
         }
@@ -121,25 +126,29 @@ impl WarningDigest {
     }
 }
 
-/// Renders the message and the advice as one paragraph.
+/// Counts the rows that `lines` take on the screen. The terminal itself wraps a long line of SQL.
+fn count_rows(lines: &[Line], screen: &Screen) -> usize {
+    lines.iter().map(|line| line.width().div_ceil(screen.columns.max(1)).max(1)).sum()
+}
+
+/// Renders the message and the advice as one paragraph, followed by the SQL.
 fn render_complete(warning: &CutoverCheck, verbose: bool, screen: &Screen) -> Vec<Line> {
-    let mut message = if verbose { warning.message.clone() } else { shorten_name_lists(&warning.message) };
-    // A log has room for the name of the check, by which a script can select warnings.
-    if screen.is_pipe() {
-        message = format!("{} {message}", warning.name);
+    let mut text = if verbose { warning.message.clone() } else { shorten_name_lists(&warning.message) };
+    if !warning.advice.is_empty() {
+        text = format!("{}. {}", text.trim_end_matches('.'), warning.advice);
     }
 
-    if warning.advice.is_empty() {
-        return render_warning(&message, screen);
-    }
-    render_warning(&format!("{}. {}", message.trim_end_matches('.'), warning.advice), screen)
+    let head = render_head(warning, screen);
+    let statements = render_statements(&warning.statements, head.width());
+    [render_hanging(head, Tone::Plain, &text, screen), statements].concat()
 }
 
 /// Renders the start of the message. The advice is omitted entirely, because a part of a command must not be copied.
-fn render_abridged(warning: &CutoverCheck, max_lines: usize, screen: &Screen) -> Vec<Line> {
-    let mut lines = render_warning(&shorten_name_lists(&warning.message), screen);
-    let is_cut = lines.len() > max_lines;
-    lines.truncate(max_lines);
+fn render_abridged(warning: &CutoverCheck, max_rows: usize, screen: &Screen) -> Vec<Line> {
+    let message = shorten_name_lists(&warning.message);
+    let mut lines = render_hanging(render_head(warning, screen), Tone::Plain, &message, screen);
+    let is_cut = lines.len() > max_rows;
+    lines.truncate(max_rows);
 
     if let Some(mut last) = lines.pop() {
         if is_cut {
@@ -151,8 +160,10 @@ fn render_abridged(warning: &CutoverCheck, max_lines: usize, screen: &Screen) ->
     lines
 }
 
-fn render_warning(text: &str, screen: &Screen) -> Vec<Line> {
-    render_hanging(Line::styled(Tone::Warning, "WARNING  "), Tone::Plain, text, screen)
+fn render_head(warning: &CutoverCheck, screen: &Screen) -> Line {
+    let label = render_label(warning);
+    // A log has room for the name of the check, by which a script can select warnings.
+    if screen.is_pipe() { label.with_span(Tone::Strong, format!("{:11} ", warning.name)) } else { label }
 }
 
 #[cfg(test)]

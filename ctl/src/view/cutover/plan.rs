@@ -27,7 +27,8 @@ pub(crate) fn render_checklist(checks: &[CutoverCheck], verbose: bool, screen: &
     lines
 }
 
-fn render_check(check: &CutoverCheck, verbose: bool, screen: &Screen) -> Vec<Line> {
+/// Renders the state of a check in a column of fixed width.
+pub(super) fn render_label(check: &CutoverCheck) -> Line {
     let tone = match check.state() {
         CutoverCheckState::CutoverCheckPassed => Tone::Good,
         CutoverCheckState::CutoverCheckWarning => Tone::Warning,
@@ -35,8 +36,11 @@ fn render_check(check: &CutoverCheck, verbose: bool, screen: &Screen) -> Vec<Lin
     };
     let state =
         if tone == Tone::Good && check.is_consequence { "note" } else { check_state_name(check.state()) };
-    let head = Line::styled(tone, format!("{:9}", state.to_uppercase()))
-        .with_span(Tone::Strong, format!("{:11} ", check.name));
+    Line::styled(tone, format!("{:9}", state.to_uppercase()))
+}
+
+fn render_check(check: &CutoverCheck, verbose: bool, screen: &Screen) -> Vec<Line> {
+    let head = render_label(check).with_span(Tone::Strong, format!("{:11} ", check.name));
     let indent = head.width();
     let message = if verbose { check.message.clone() } else { shorten_name_lists(&check.message) };
     [

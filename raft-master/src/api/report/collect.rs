@@ -292,7 +292,7 @@ fn describe_missing(ctx: &LeaderContext, report: &TaskReport) -> Vec<String> {
     }
     if report.pre_check.is_none() {
         let advice =
-            if last.is_none() { " To add them, run `dmctl check-task` with the task file." } else { "" };
+            if last.is_none() { " To add them, run `dmctl check-task FILE` with the task file." } else { "" };
         missing.push(format!(
             "The warnings of the pre-check are unknown, because the leading master has changed or restarted since it ran.{advice}"
         ));

@@ -132,7 +132,7 @@ async fn a_check_that_has_tried_nothing_is_a_warning_and_our_own_statements_are_
     user.grant_everything().await?;
     let flags = ["--reverse", "--admin", "root"];
 
-    user.migrate(&["--dry-run"])?.expect(0, &[PREDICTED, "check-queries --queries FILE"]).await?;
+    user.migrate(&["--dry-run"])?.expect(0, &[PREDICTED, "check-queries can try after the copy"]).await?;
     let without_switch = user.migrate(&["--dry-run", "--once"])?.expect(0, &[]).await?;
     ensure!(!without_switch.contains(PREDICTED), "{without_switch}");
     let run = user.migrate(&flags)?;

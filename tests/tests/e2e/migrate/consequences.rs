@@ -8,10 +8,10 @@ use super::user::User;
 const SWITCH: [&str; 6] = ["--objects", "all", "--cutover", "--yes", "--admin", "root@127.0.0.1"];
 const EVENT_STATUS: &str = "SELECT STATUS FROM information_schema.EVENTS WHERE EVENT_NAME = 'sweep'";
 
-/// Fails unless the last block before the timeline has each of `parts`, and the output has it nowhere else.
+/// Fails unless the warnings directly above the summary of the switch have each of `parts`, and the output has it nowhere else.
 pub(crate) fn assert_above_prompt(output: &str, parts: &[&str]) -> Result<()> {
     let plan = output.split_once("The switch was requested").context("no switch")?.0;
-    let block = plan.rsplit("\n\n").nth(1).unwrap_or_default();
+    let block = plan.rsplit("\n\n").nth(2).unwrap_or_default();
     for part in parts {
         ensure!(block.contains(part) && output.matches(part).count() == 1, "{part:?} in:\n{output}");
     }

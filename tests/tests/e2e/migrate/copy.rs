@@ -6,8 +6,8 @@ use serde_json::Value as Json;
 
 use super::user::User;
 
-/// The first round makes the objects visible, and the second covers their definers.
-const MAX_GRANT_ROUNDS: usize = 2;
+/// The first script anticipates what the objects need, although the account cannot see them yet.
+const MAX_GRANT_ROUNDS: usize = 1;
 
 /// Runs the printed GRANT statements until the dry run passes.
 async fn grant_as_printed(user: &User, databases: &str, flags: &[&str]) -> Result<()> {
@@ -40,7 +40,12 @@ async fn new_accounts_migrate_a_busy_source(source: Server, target: Server, gtid
     let tables =
         "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA IN ('shop', 'work', 'dm_meta')";
     assert_eq!(user.target.value::<u32>(tables).await?, 0, "a dry run has left tables");
-    assert!(!user.home.path().join(".local").exists(), "a dry run has left state");
+    for directory in std::fs::read_dir(user.path(".local/state/raft-dm"))? {
+        for file in std::fs::read_dir(directory?.path())? {
+            let path = file?.path();
+            ensure!(path.extension().is_some_and(|end| end == "sql"), "a dry run has left state: {path:?}");
+        }
+    }
 
     let phases = [
         "Source",

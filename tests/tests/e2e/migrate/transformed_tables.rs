@@ -88,7 +88,8 @@ async fn objects_that_use_an_excluded_column_are_found_before_and_after_the_star
     run.wait_for(&[&format!("`shop`.`later` {USES_CARD}")]).await?;
     let routines = "SELECT ROUTINE_NAME FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = 'shop'";
     assert_eq!(user.target.rows(routines).await?, ["'list_all'", "'place'"]);
-    run.interrupt(0).await.map(drop)
+    run.wait_for(&["Not ready because some objects are not migrated"]).await?;
+    run.interrupt(2).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

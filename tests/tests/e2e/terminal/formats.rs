@@ -100,6 +100,7 @@ const WHILE_FAILED: &[&str] = &[
     "!binlog inject missing 'DROP TABLE a.b'",
     "!binlog revert missing",
     "!binlog overwrite missing",
+    "!binlog skip-statements missing",
     "binlog skip shop",
     "audit",
     "stop-task shop",

@@ -66,7 +66,9 @@ pub(super) async fn check_way_back(
         }
     }
 
-    let is_possible = found.is_empty();
+    // The line `servers` reports a server that forbids user locks, which the pre-check would only repeat.
+    let is_possible =
+        found.is_empty() && !surveys.values().any(|survey| survey.info.forbids_explicit_locks());
     for channel in &topology.forward {
         if target.info.has_binlog()
             && let Some(rules) = plan.reverse.get(&channel.key)
