@@ -142,6 +142,8 @@ async fn excluded_values_reach_neither_the_target_nor_any_output() -> Result<()>
                 .await?;
             m.task.instance.push("validator-config-name: quick".to_owned());
             m.task.extra = vec![
+                // The task would otherwise stop whenever it notices the trigger with which this test spoils a row.
+                "ignore-checking-items: [target_triggers]".to_owned(),
                 "validators: {quick: {mode: full, validate-interval: 200ms, row-error-delay: 1s}}".to_owned(),
                 "transform: {tables: [{schema: shop, table: customer, exclude-columns: [card]}, \
                  {schema: shop, table: premade, exclude-columns: [CARD]}]}"

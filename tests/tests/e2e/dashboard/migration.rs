@@ -250,6 +250,8 @@ mod extended {
             check_table_view(&browser, &user).await?;
             switch_and_finish(&browser).await?;
             run.expect(0, &[]).await?;
+            let report = std::fs::read_to_string(run.after("Report    ")?)?;
+            ensure!(report.contains("is finished") && report.contains("REVOKE "), "{report}");
 
             check_final_screen(&browser).await?;
             browser.screenshot("migration-finished").await?;

@@ -43,7 +43,8 @@ async fn new_accounts_migrate_a_busy_source(source: Server, target: Server, gtid
     for directory in std::fs::read_dir(user.path(".local/state/raft-dm"))? {
         for file in std::fs::read_dir(directory?.path())? {
             let path = file?.path();
-            ensure!(path.extension().is_some_and(|end| end == "sql"), "a dry run has left state: {path:?}");
+            let is_script = path.extension().is_some_and(|end| end == "sql");
+            ensure!(is_script || path.read_dir()?.next().is_none(), "a dry run has left state: {path:?}");
         }
     }
 

@@ -3,6 +3,7 @@
 mod audit;
 mod incident;
 mod overwrite;
+mod random_statements;
 mod secrets_in_output;
 mod skip;
 mod statement_sessions;

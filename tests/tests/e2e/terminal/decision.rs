@@ -116,6 +116,24 @@ async fn a_switch_by_another_client_withdraws_the_question_and_keeps_the_way_bac
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_switch_back_withdraws_the_question_before_the_finish() -> Result<()> {
+    let session = Session::new([Server::MariaDb; 2]).await?;
+    session.migrate("--yes").await?;
+    session.terminal.wait_for_line(&["Way back"]).await?;
+
+    let finishing = Terminal::open("", 80, 24).await?;
+    let data_dir = session.user.path("data");
+    finishing.start_command(&format!("dmctl --data-dir {data_dir} cutover shop --finish")).await?;
+    finishing.wait_for_line(&["Finish the cutover? [y/N]"]).await?;
+    session.beside("cutover shop --back --yes")?.expect(0, &[]).await?;
+
+    let (text, code) = finishing.wait_for_exit().await?;
+    ensure!(code == 1 && unwrap_lines(&text).contains("another client has changed the cutover"), "{text}");
+    run_as(&session.user.source, "app", "INSERT INTO shop.orders VALUES (9, 'after')").await?;
+    session.user.wait_until_equal(&["shop"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_switch_by_another_client_during_the_verification_keeps_the_way_back() -> Result<()> {
     let session = Session::new([Server::MariaDb; 2]).await?;
     let table = "CREATE TABLE shop.t (id INT PRIMARY KEY) SELECT seq AS id FROM shop.seq_1_to_50000";

@@ -100,7 +100,9 @@ async fn move_there_and_back(name: &str, (source, target): Pair, files: &str) ->
     let mut writers = Writers::start(Duration::from_millis(50), applications);
 
     let (mut run, refusals) = user.follow_scripts("app", &FLAGS, 3).await?;
-    let rounds_of_grants = refusals.iter().filter(|output| output.contains("  GRANT ")).count();
+    // A later script may still create the application's account, if the target cannot use the hash of its password.
+    let is_grant_to_task = |line: &str| line.contains("  GRANT ") && line.contains("mover");
+    let rounds_of_grants = refusals.iter().filter(|output| output.lines().any(is_grant_to_task)).count();
     ensure!(rounds_of_grants == 1, "{refusals:#?}");
     run.wait_for(&["all equal", "has switched", "Way back"]).await?;
     let switched = run.output()?;
