@@ -177,105 +177,101 @@ async fn check_final_screen(browser: &Browser) -> Result<()> {
     browser.wait_for_text(".cleanup .sql", &["REVOKE", "mover"]).await.map(drop)
 }
 
-mod extended {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn the_form_needs_one_round_of_grants_on_stock_mariadb() -> Result<()> {
-        let (mut user, cluster, browser) = tokio::try_join!(
-            Box::pin(User::with_vendor_defaults([Server::MariaDb; 2])),
-            Cluster::start(1, 1),
-            Browser::start()
-        )?;
-        let scenario = async {
-            fill_migration_form(&browser, &user, &cluster).await?;
-            browser.wait_for_text(".verdict", &["The task cannot start"]).await?;
-            browser.screenshot("migration-grants").await?;
-            user.source.enable_binlog().await?;
-            for server in [&user.source, &user.target] {
-                server.run(&["DROP USER IF EXISTS dm_source, dm_target"]).await?;
-            }
-            let scripts = follow_scripts(&browser, &user).await?;
-            start_and_check_switch(&browser, &user).await?;
-            ensure!(scripts.len() == 1 && scripts[0].contains("log_bin"), "{scripts:#?}");
-            Ok(())
-        };
-        let outcome = Box::pin(scenario).await;
-        browser.screenshot_on_failure("migration-form", outcome).await
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn the_form_has_the_defaults_of_migrate_on_stock_mysql() -> Result<()> {
-        let (user, cluster, browser) = tokio::try_join!(
-            Box::pin(User::with_vendor_defaults([Server::MySql80; 2])),
-            Cluster::start(1, 1),
-            Browser::start()
-        )?;
-        user.grant_everything().await?;
-        let scenario = async {
-            fill_migration_form(&browser, &user, &cluster).await?;
-            browser.wait_for_text(".verdict", &["The task can start"]).await?;
-            browser.send_keys("Use GTIDs", "On").await?;
-            browser.click("main", "Check").await?;
-            let advice = browser.wait_for_text(".panel", &["cannot start", "“Use GTIDs”"]).await?;
-            ensure!(!advice.contains("enable-gtid"), "{advice}");
-
-            browser.click(".editor", "File").await?;
-            let file = browser.run_script("return document.querySelector('textarea').value", &[]).await?;
-            for setting in ["- triggers", "auto-repair: true", "case-sensitive: true", "online-ddl: false"] {
-                ensure!(file.to_string().contains(setting), "no {setting} in {file}");
-            }
-            check_long_lists(&browser).await
-        };
-        browser.screenshot_on_failure("migration-defaults", Box::pin(scenario).await).await
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn the_page_follows_migrate_from_the_copy_to_the_clean_up() -> Result<()> {
-        let (mut user, browser) = tokio::try_join!(restricted_user(), Browser::start())?;
-        user.source
-            .run(&["CREATE TABLE shop.visits (id INT PRIMARY KEY) SELECT seq AS id FROM shop.seq_1_to_60000"])
-            .await?;
-        for n in 0..52 {
-            user.source.run(&[&format!("CREATE TABLE shop.t{n} (id INT PRIMARY KEY)")]).await?;
+#[tokio::test(flavor = "multi_thread")]
+async fn the_form_needs_one_round_of_grants_on_stock_mariadb() -> Result<()> {
+    let (mut user, cluster, browser) = tokio::try_join!(
+        Box::pin(User::with_vendor_defaults([Server::MariaDb; 2])),
+        Cluster::start(1, 1),
+        Browser::start()
+    )?;
+    let scenario = async {
+        fill_migration_form(&browser, &user, &cluster).await?;
+        browser.wait_for_text(".verdict", &["The task cannot start"]).await?;
+        browser.screenshot("migration-grants").await?;
+        user.source.enable_binlog().await?;
+        for server in [&user.source, &user.target] {
+            server.run(&["DROP USER IF EXISTS dm_source, dm_target"]).await?;
         }
-        let flags = ["--reverse", "--admin", "root", "--objects", "all", "--max-rows-per-second", "100"];
-        let (mut run, _) = user.follow_scripts("shop", &flags, 2).await?;
-        run.wait_for(&["export DM_DATA_DIR="]).await?;
-        let scenario = async {
-            open_private_page(&browser, &run).await?;
-            check_copy_phase(&browser, &user, &run).await?;
-            user.beside(&run, "limit-load shop --rows 0")?.expect(0, &[]).await?;
-            run.wait_for(&["ready to switch"]).await?;
-            check_table_view(&browser, &user).await?;
-            switch_and_finish(&browser).await?;
-            run.expect(0, &[]).await?;
-            let report = std::fs::read_to_string(run.after("Report    ")?)?;
-            ensure!(report.contains("is finished") && report.contains("REVOKE "), "{report}");
+        let scripts = follow_scripts(&browser, &user).await?;
+        start_and_check_switch(&browser, &user).await?;
+        ensure!(scripts.len() == 1 && scripts[0].contains("log_bin"), "{scripts:#?}");
+        Ok(())
+    };
+    let outcome = Box::pin(scenario).await;
+    browser.screenshot_on_failure("migration-form", outcome).await
+}
 
-            check_final_screen(&browser).await?;
-            browser.screenshot("migration-finished").await?;
-            let cleanup = browser.download(".cleanup").await?;
-            ensure!(cleanup.contains("\nREVOKE "), "{cleanup}");
-            browser.click("header", "中文").await?;
-            browser.screenshot("migration-finished-chinese").await
-        };
-        let outcome = Box::pin(scenario).await;
-        browser.screenshot_on_failure("migration", outcome).await
+#[tokio::test(flavor = "multi_thread")]
+async fn the_form_has_the_defaults_of_migrate_on_stock_mysql() -> Result<()> {
+    let (user, cluster, browser) = tokio::try_join!(
+        Box::pin(User::with_vendor_defaults([Server::MySql80; 2])),
+        Cluster::start(1, 1),
+        Browser::start()
+    )?;
+    user.grant_everything().await?;
+    let scenario = async {
+        fill_migration_form(&browser, &user, &cluster).await?;
+        browser.wait_for_text(".verdict", &["The task can start"]).await?;
+        browser.send_keys("Use GTIDs", "On").await?;
+        browser.click("main", "Check").await?;
+        let advice = browser.wait_for_text(".panel", &["cannot start", "“Use GTIDs”"]).await?;
+        ensure!(!advice.contains("enable-gtid"), "{advice}");
+
+        browser.click(".editor", "File").await?;
+        let file = browser.run_script("return document.querySelector('textarea').value", &[]).await?;
+        for setting in ["- triggers", "auto-repair: true", "case-sensitive: true", "online-ddl: false"] {
+            ensure!(file.to_string().contains(setting), "no {setting} in {file}");
+        }
+        check_long_lists(&browser).await
+    };
+    browser.screenshot_on_failure("migration-defaults", Box::pin(scenario).await).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_follows_migrate_from_the_copy_to_the_clean_up() -> Result<()> {
+    let (mut user, browser) = tokio::try_join!(restricted_user(), Browser::start())?;
+    user.source
+        .run(&["CREATE TABLE shop.visits (id INT PRIMARY KEY) SELECT seq AS id FROM shop.seq_1_to_60000"])
+        .await?;
+    for n in 0..52 {
+        user.source.run(&[&format!("CREATE TABLE shop.t{n} (id INT PRIMARY KEY)")]).await?;
     }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn the_page_ends_calmly_after_a_finish_in_the_terminal() -> Result<()> {
-        let (mut user, browser) = tokio::try_join!(restricted_user(), Browser::start())?;
-        let flags = ["--reverse", "--admin", "root", "--objects", "all"];
-        let (mut run, _) = user.follow_scripts("shop", &flags, 2).await?;
-        run.wait_for(&["ready to switch"]).await?;
+    let flags = ["--reverse", "--admin", "root", "--objects", "all", "--max-rows-per-second", "100"];
+    let (mut run, _) = user.follow_scripts("shop", &flags, 2).await?;
+    run.wait_for(&["export DM_DATA_DIR="]).await?;
+    let scenario = async {
         open_private_page(&browser, &run).await?;
-        browser.wait_for_text(CURRENT_PHASE, &["Switch"]).await?;
-
-        user.beside(&run, "cutover shop --admin root --yes")?.expect(0, &[]).await?;
-        user.beside(&run, "cutover shop --finish")?.expect(0, &[]).await?;
+        check_copy_phase(&browser, &user, &run).await?;
+        user.beside(&run, "limit-load shop --rows 0")?.expect(0, &[]).await?;
+        run.wait_for(&["ready to switch"]).await?;
+        check_table_view(&browser, &user).await?;
+        switch_and_finish(&browser).await?;
         run.expect(0, &[]).await?;
-        browser.screenshot_on_failure("migration-terminal", check_final_screen(&browser).await).await
-    }
+        let report = std::fs::read_to_string(run.after("Report    ")?)?;
+        ensure!(report.contains("is finished") && report.contains("REVOKE "), "{report}");
+
+        check_final_screen(&browser).await?;
+        browser.screenshot("migration-finished").await?;
+        let cleanup = browser.download(".cleanup").await?;
+        ensure!(cleanup.contains("\nREVOKE "), "{cleanup}");
+        browser.click("header", "中文").await?;
+        browser.screenshot("migration-finished-chinese").await
+    };
+    let outcome = Box::pin(scenario).await;
+    browser.screenshot_on_failure("migration", outcome).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_ends_calmly_after_a_finish_in_the_terminal() -> Result<()> {
+    let (mut user, browser) = tokio::try_join!(restricted_user(), Browser::start())?;
+    let flags = ["--reverse", "--admin", "root", "--objects", "all"];
+    let (mut run, _) = user.follow_scripts("shop", &flags, 2).await?;
+    run.wait_for(&["ready to switch"]).await?;
+    open_private_page(&browser, &run).await?;
+    browser.wait_for_text(CURRENT_PHASE, &["Switch"]).await?;
+
+    user.beside(&run, "cutover shop --admin root --yes")?.expect(0, &[]).await?;
+    user.beside(&run, "cutover shop --finish")?.expect(0, &[]).await?;
+    run.expect(0, &[]).await?;
+    browser.screenshot_on_failure("migration-terminal", check_final_screen(&browser).await).await
 }
