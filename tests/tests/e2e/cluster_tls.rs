@@ -253,6 +253,7 @@ mod smoke {
             "GetSubTaskCfg",
             "GetValidationStatus",
             "ListMember",
+            "ListTables",
             "QueryStatus",
             "ShowAudit",
             "ShowDDLLocks",
