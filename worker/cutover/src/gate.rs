@@ -39,7 +39,7 @@ use super::{
 };
 
 /// Triggers and counters are spread over this many connections.
-const CONNECTIONS: usize = 4;
+pub(crate) const POOL_SIZE: usize = 4;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Each takeover can leave one holder of a user lock stuck.
 const SPARE_LOCKS: usize = 3;
@@ -272,7 +272,7 @@ impl Gate {
         };
 
         let ((main, info), pool) =
-            tokio::try_join!(Box::pin(open(0)), try_join_all((1..=CONNECTIONS).map(open)))?;
+            tokio::try_join!(Box::pin(open(0)), try_join_all((1..=POOL_SIZE).map(open)))?;
 
         let identity = info.server();
         if pool.iter().any(|(_, other)| !other.is(&identity)) {

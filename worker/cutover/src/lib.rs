@@ -25,6 +25,7 @@ mod supervisor;
 mod topology;
 mod trigger_work;
 mod triggers;
+mod written_tables;
 
 pub use checklist::check_cutover;
 pub use supervisor::{DesiredCutover, supervise_cutover};

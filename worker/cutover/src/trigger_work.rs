@@ -1,35 +1,32 @@
 //! Creates and drops the triggers of a write barrier while the application runs.
 //!
 //! A statement that waits for a table's metadata lock queues all later users of the table. If a transaction has read the
-//! table and now writes to it, the server rolls that transaction back. So the lock is requested without waiting, on one table
+//! table and now writes to it, the server rolls that transaction back. So the lock is requested without waiting, for one table
 //! at a time. Decision 031 explains why MySQL needs more.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use dm_dial::error_number::{ER_QUERY_INTERRUPTED, ER_TRG_ALREADY_EXISTS};
-use dm_schema::{TableName, quote_string};
+use dm_schema::TableName;
 use dm_worker_db::{catalog::OWN_OBJECT_PREFIX, failure::Failure};
 use dm_worker_objects::LEAVE_DATABASE_SQL;
+use futures::future::join_all;
 use mysql_async::ServerError;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    gate::{Gate, MISSING_TABLE, SESSION_SETTINGS, use_sql},
+    gate::{Gate, Link, MISSING_TABLE, POOL_SIZE, SESSION_SETTINGS, use_sql},
     sessions::LOCK_CONFLICTS,
+    written_tables::{MAX_WRITTEN_TABLES, read_tables_at_risk, read_written_tables},
 };
 
 const ACTION: &str = "change the write barrier";
 const STATEMENTS_PER_REQUEST: usize = 48;
 /// A pass that waits stops after this many busy tables, because each has delayed the application by a second.
 const MAX_BUSY_TABLES: usize = 8;
-/// A table counts as written if a transaction has changed it within this time.
-const WRITTEN_WITHIN_SECONDS: u32 = 60;
-/// Limits what the written tables add to the pause.
-const MAX_WRITTEN_TABLES: usize = 16;
+/// The connection of the pool that interrupts the waiting statements of the others.
+const WATCHING_CONNECTION: usize = POOL_SIZE - 1;
 /// A server with NOWAIT is asked for the locks of busy tables for this long.
 const RETRY_TIME: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -81,33 +78,26 @@ impl TriggerWork {
         self.statements.keys().cloned().collect()
     }
 
-    /// Splits off the work for the most recently written tables. Waiting for a table's metadata lock can roll back only
-    /// a transaction that writes to the table, so these are the tables at risk.
+    /// Splits off the work for the tables that are at risk of a rollback, as far as the pause can take them.
     pub(crate) async fn take_written(&mut self, gate: &Gate) -> Result<Self, Failure> {
-        let link = &gate.pool[0];
-        let mut written = Vec::new();
-        link.execute(ACTION, &gate.current_statistics_sql()).await?;
-        for schema in BTreeSet::from_iter(self.statements.keys().map(|table| table.schema.clone())) {
-            let sql = format!(
-                "SELECT TIMESTAMPDIFF(SECOND, UPDATE_TIME, NOW()), TABLE_NAME FROM information_schema.TABLES \
-                 WHERE TABLE_SCHEMA = {} AND UPDATE_TIME > NOW() - INTERVAL {WRITTEN_WITHIN_SECONDS} SECOND",
-                quote_string(&schema)
-            );
-            let rows: Vec<(i64, String)> = link.rows("find the tables in use", sql).await?;
-            written.extend(rows.into_iter().map(|(age, table)| (age, TableName::new(&schema, table))));
-        }
-        written.sort();
+        // With NOWAIT, only the constantly busy tables are left by now, so they need no ranking.
+        let written = if has_nowait(gate) {
+            read_written_tables(gate, &self.tables()).await?
+        } else {
+            read_tables_at_risk(gate, &self.tables()).await?
+        };
+        Ok(self.take_first(written))
+    }
 
+    /// Splits off the work for as many of `tables` as the pause can take.
+    pub(crate) fn take_first(&mut self, tables: Vec<TableName>) -> Self {
         let mut taken = Self::default();
-        for (_, table) in written {
-            if taken.statements.len() == MAX_WRITTEN_TABLES {
-                break;
-            }
+        for table in tables.into_iter().take(MAX_WRITTEN_TABLES) {
             if let Some(statements) = self.statements.remove(&table) {
                 taken.statements.insert(table, statements);
             }
         }
-        Ok(taken)
+        taken
     }
 
     /// Runs the statements of the tables that no transaction uses, with retries if those are harmless.
@@ -123,17 +113,38 @@ impl TriggerWork {
 
     /// Runs the statements of the tables that no transaction uses at this moment.
     pub(crate) async fn run_if_free(&mut self, gate: &Gate) -> Result<(), Failure> {
+        self.run_if_free_on(gate, &gate.pool[0]).await
+    }
+
+    /// Works like [`Self::run_if_free`] on several connections, for the pause.
+    pub(crate) async fn run_if_free_in_parallel(&mut self, gate: &Gate) -> Result<(), Failure> {
+        let links = &gate.pool[..WATCHING_CONNECTION];
+        let mut shares = vec![Self::default(); links.len()];
+        for (number, (table, statements)) in std::mem::take(&mut self.statements).into_iter().enumerate() {
+            shares[number % links.len()].statements.insert(table, statements);
+        }
+
+        // All shares run to their end, because a cancelled statement would close a connection that an undo needs.
+        let runs = shares.iter_mut().zip(links).map(|(share, link)| share.run_if_free_on(gate, link));
+        let outcomes = join_all(Vec::from_iter(runs)).await;
+        for share in shares {
+            self.merge(share);
+        }
+        outcomes.into_iter().collect()
+    }
+
+    async fn run_if_free_on(&mut self, gate: &Gate, link: &Link) -> Result<(), Failure> {
         if has_nowait(gate) || self.is_done() {
-            return self.run(gate, Waiting::Never).await;
+            return self.run(gate, link, Waiting::Never).await;
         }
 
         let started = Instant::now();
-        let id = gate.pool[0].rows::<u64>(ACTION, "SELECT CONNECTION_ID()").await?.pop();
+        let id = link.rows::<u64>(ACTION, "SELECT CONNECTION_ID()").await?.pop();
         match id {
             Some(id) if started.elapsed() < MAX_ROUND_TRIP_TO_INTERRUPT && !gate.info.is_mariadb() => {
-                self.run(gate, Waiting::UntilInterrupted(id)).await
+                self.run(gate, link, Waiting::UntilInterrupted(id)).await
             }
-            _ => self.run(gate, Waiting::OneSecond).await,
+            _ => self.run(gate, link, Waiting::OneSecond).await,
         }
     }
 
@@ -142,18 +153,17 @@ impl TriggerWork {
         let mut tables_before = usize::MAX;
         while !self.is_done() && self.statements.len() < tables_before {
             tables_before = self.statements.len();
-            self.run(gate, Waiting::OneSecond).await?;
+            self.run(gate, &gate.pool[0], Waiting::OneSecond).await?;
         }
         Ok(())
     }
 
     /// Tries each table once.
-    async fn run(&mut self, gate: &Gate, waiting: Waiting) -> Result<(), Failure> {
+    async fn run(&mut self, gate: &Gate, link: &Link, waiting: Waiting) -> Result<(), Failure> {
         if self.is_done() {
             return Ok(());
         }
 
-        let link = &gate.pool[0];
         let wait_seconds = if waiting == Waiting::Never { 0 } else { 1 };
         link.execute(ACTION, &[format!("SET SESSION lock_wait_timeout = {wait_seconds}")]).await?;
 
@@ -176,7 +186,7 @@ impl TriggerWork {
             let batch =
                 rest.iter().take_while(|(table, _)| table.schema == *schema).take(STATEMENTS_PER_REQUEST);
             let batch = Vec::from_iter(batch.map(|(_, sql)| sql.clone()));
-            let (done, error) = execute(gate, batch, waiting).await?;
+            let (done, error) = execute(gate, link, batch, waiting).await?;
             rest = &rest[done..];
 
             let (Some(error), Some((table, _))) = (error, rest.first()) else { continue };
@@ -201,11 +211,12 @@ impl TriggerWork {
 /// Runs the first of the `statements`, or more. Returns how many have succeeded, and the error of the next one.
 async fn execute(
     gate: &Gate,
+    link: &Link,
     mut statements: Vec<String>,
     waiting: Waiting,
 ) -> Result<(usize, Option<ServerError>), Failure> {
     let Waiting::UntilInterrupted(id) = waiting else {
-        return gate.pool[0].execute_until_error(ACTION, statements).await;
+        return link.execute_until_error(ACTION, statements).await;
     };
     // A server that is interrupted between two statements sends no further result, so each request has only one.
     statements.truncate(1);
@@ -213,16 +224,17 @@ async fn execute(
     let finished = CancellationToken::new();
     let running = async {
         let _finished = finished.clone().drop_guard();
-        gate.pool[0].execute_until_error(ACTION, statements).await
+        link.execute_until_error(ACTION, statements).await
     };
     let watching = async {
+        let watcher = &gate.pool[WATCHING_CONNECTION];
         let sql = format!(
             "SELECT ID FROM information_schema.PROCESSLIST WHERE ID = {id} \
              AND STATE = 'Waiting for table metadata lock' AND INSTR(INFO, '{OWN_OBJECT_PREFIX}')"
         );
         while finished.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
-            if !gate.pool[1].rows::<u64>(ACTION, &sql).await?.is_empty() {
-                return gate.pool[1].execute(ACTION, &[format!("KILL QUERY {id}")]).await;
+            if !watcher.rows::<u64>(ACTION, &sql).await?.is_empty() {
+                return watcher.execute(ACTION, &[format!("KILL QUERY {id}")]).await;
             }
         }
         Ok(())

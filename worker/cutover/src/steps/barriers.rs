@@ -13,6 +13,7 @@ use crate::{
     sessions::{GRACE, LOCK_CONFLICTS},
     topology::{Side, Topology},
     trigger_work::{TriggerWork, has_nowait},
+    written_tables::read_written_tables,
 };
 
 /// Besides the written tables, this many busy ones get their triggers in the pause, when their users are disconnected.
@@ -49,18 +50,31 @@ pub(super) async fn install(
     Ok(work)
 }
 
-/// Drops the new side's triggers on the tables that the application is about to write, while it cannot be disturbed.
-/// [`remove`] drops whatever remains, so a failure must not prolong the pause.
-pub(super) async fn clear_written_tables(gate: &Gate, plan: &ServerPlan) {
-    let Some(barrier) = plan.barrier.as_ref() else { return };
+/// Returns the work that drops the new side's triggers on the tables that the application is going to write. Replication
+/// writes the same tables, so they are known before the pause.
+pub(super) async fn plan_early_removal(gate: &Gate, plan: &ServerPlan) -> Result<TriggerWork, Failure> {
+    match &plan.barrier {
+        Some(barrier) if !has_nowait(gate) => barrier.removal(&gate.pool[0]).await?.take_written(gate).await,
+        _ => Ok(TriggerWork::default()),
+    }
+}
+
+/// Runs the work of [`plan_early_removal`] while the application cannot be disturbed. [`remove`] drops whatever remains,
+/// so a failure must not prolong the pause.
+pub(super) async fn clear_written_tables(gate: &Gate, plan: &ServerPlan, planned: Option<TriggerWork>) {
     let clearing = async {
-        let mut removal = barrier.removal(&gate.pool[0]).await?;
-        let mut written = removal.take_written(gate).await?;
-        written.run_if_free(gate).await
+        let mut removal = match (planned, &plan.barrier) {
+            (Some(planned), _) => planned,
+            // The switch is forced, or this coordinator has taken over. Ranking the tables would take seconds.
+            (None, Some(barrier)) if !has_nowait(gate) => {
+                let mut all = barrier.removal(&gate.pool[0]).await?;
+                all.take_first(read_written_tables(gate, &all.tables()).await?)
+            }
+            (None, _) => return Ok(()),
+        };
+        removal.run_if_free_in_parallel(gate).await
     };
-    if !has_nowait(gate)
-        && let Err(error) = Box::pin(clearing).await
-    {
+    if let Err(error) = Box::pin(clearing).await {
         tracing::warn!(%error, "cannot drop triggers of the write barrier before the application returns");
     }
 }
@@ -80,7 +94,7 @@ pub(super) async fn close(
 
     if !deferred.is_done() {
         survey.writers.disconnect(&gate.main).await?;
-        deferred.run_if_free(gate).await?;
+        deferred.run_if_free_in_parallel(gate).await?;
         for table in deferred.tables() {
             // This table has no trigger yet, so only row locks tell its writers from the transactions of another
             // application. A locking read waits for those writers, which lets `evict_writers` find them.

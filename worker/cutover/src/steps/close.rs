@@ -55,7 +55,12 @@ pub(super) async fn close_new_side(steps: &mut Steps) -> Result<(), Failure> {
             barriers::install(&shared.topology, gate, &plan, &shared.survey(gate.key())?.tables).await
         })
     });
-    steps.deferred_triggers = installed.await?;
+    let planned = shared.on_each(Side::New, |gate, plan| {
+        Box::pin(async move { barriers::plan_early_removal(gate, &plan).await })
+    });
+    let (installed, planned) = tokio::join!(installed, planned);
+    steps.deferred_triggers = installed?;
+    steps.early_removals = planned?;
     Ok(())
 }
 

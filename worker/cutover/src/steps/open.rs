@@ -36,7 +36,7 @@ pub(super) async fn open_new_side(steps: &mut Steps) -> StepResult {
 
     let admitted = shared.on_each(Side::New, |gate, plan| {
         Box::pin(async move {
-            clear_written_tables(gate, &plan).await;
+            clear_written_tables(gate, &plan, shared.early_removals.get(gate.key()).cloned()).await;
             admit_application(gate, plan).await
         })
     });

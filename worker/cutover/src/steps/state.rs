@@ -53,6 +53,8 @@ pub(crate) struct Steps {
     /// The barriers' triggers for the tables that were busy before the pause.
     pub(super) deferred_triggers: BTreeMap<String, TriggerWork>,
     pub(super) definitions_stored_at: BTreeMap<String, StatementCounts>,
+    /// The new side's barrier triggers that are dropped at the end of the pause.
+    pub(super) early_removals: BTreeMap<String, TriggerWork>,
     /// This coordinator has run the switch from its start, and has not begun to close the old side.
     pub(super) old_side_is_untouched: bool,
     /// This coordinator has run the switch from its start, and has not begun to seal the new side.
@@ -86,6 +88,7 @@ impl Steps {
             triggers: BTreeMap::new(),
             deferred_triggers: BTreeMap::new(),
             definitions_stored_at: BTreeMap::new(),
+            early_removals: BTreeMap::new(),
             old_side_is_untouched: false,
             new_side_is_unsealed: false,
             is_decided: false,
