@@ -177,6 +177,10 @@ impl Merger {
             is_independent: false,
         });
 
+        if self.groups[group].needs_another_statement() {
+            let name = added.table.writer.target();
+            self.bytes += STATEMENT_OVERHEAD_BYTES + name.schema.len() + name.table.len();
+        }
         self.bytes += change.bytes();
         self.groups[group].bytes += change.bytes();
         self.groups[group].changes.push(number);
@@ -219,8 +223,6 @@ impl Merger {
         if change.may_merge() {
             open.push(number);
         }
-        self.bytes +=
-            STATEMENT_OVERHEAD_BYTES + table.writer.target().schema.len() + table.writer.target().table.len();
         self.groups.push(StatementGroup::new(Arc::clone(table), *cascades, *change));
         number
     }
@@ -372,7 +374,9 @@ impl Merger {
             let wanted = group.changes.iter().map(|&n| &self.changes[n]).filter(|change| is_wanted(change));
             changes.clear();
             changes.extend(wanted.filter_map(|change| change.encoded));
-            writer.write(group, &changes);
+            for statement in group.divide(&self.fragments, &mut changes) {
+                writer.write(group, statement);
+            }
         }
     }
 }

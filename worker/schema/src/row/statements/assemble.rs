@@ -32,6 +32,18 @@ impl RowWriter {
         }
     }
 
+    /// Returns whether many changes like this one are cheaper if [`Self::sort_for_statements`] distributes them. The
+    /// server needs less time for a composite or text key if the keys of a statement are neighbours.
+    pub fn gains_from_sorting(&self, change: &EncodedChange) -> bool {
+        let has_hashed_key = self.key_list.as_ref().is_some_and(|key| key.integer_column().is_none());
+        has_hashed_key && self.scan.is_none() && change.kind == RowKind::Update
+    }
+
+    /// Sorts changes that could share a statement by the text of their keys.
+    pub fn sort_for_statements(&self, fragments: &SqlFragments, changes: &mut [EncodedChange]) {
+        changes.sort_by_cached_key(|change| fragments.get(change.lookup));
+    }
+
     /// Returns the expected result of the statement for `changes`.
     pub(crate) fn expected_result(&self, changes: &[EncodedChange]) -> ExpectedResult {
         let mut needs = StrictModeNeeds::default();
