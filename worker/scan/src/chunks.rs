@@ -30,6 +30,8 @@ const CHUNKS_IN_ROUNDS: u64 = 2 * MAX_BOUNDS as u64;
 /// In a load with rounds, a chunk has at most this many times the usual size. The chunks of one split then outlast a
 /// round of 64 readers.
 const MAX_GROWTH_IN_ROUNDS: u64 = 16;
+/// With fewer chunks, their uneven sizes would leave some readers without work.
+const MIN_ESTIMATED_CHUNKS: u64 = 8;
 const USUAL_READERS: u64 = 4;
 /// A search that needs more steps for one bound is not converging.
 const MAX_BISECTIONS: usize = 200;
@@ -74,7 +76,7 @@ impl ChunkPlan {
 
     /// Splits the start of a range of about `estimated_rows`. Stops at the `deadline`.
     ///
-    /// The bounds of a dense integer key are computed. Those of enlarged chunks come from the optimizer's estimates,
+    /// The bounds of a dense integer key are computed. Those of enlarged or many chunks come from the optimizer's estimates,
     /// because one connection cannot scan keys as fast as many copy rows. Any other key is scanned in the snapshot.
     pub async fn split(
         conn: &mut Conn,
@@ -96,7 +98,9 @@ impl ChunkPlan {
         let mut computed =
             dense_span.map(|span| span.skip(size.rows as usize).step_by(size.rows as usize + 1));
         let mut candidates = Vec::new();
-        if computed.is_none() && size.rows > size.scanned_rows {
+        // No reader copies during the split, and a later round corrects what the estimates have got wrong.
+        let is_worth_estimating = deadline.is_some() && estimated_rows >= MIN_ESTIMATED_CHUNKS * size.rows;
+        if computed.is_none() && (size.rows > size.scanned_rows || is_worth_estimating) {
             candidates.extend(keys.read_last_key(&remaining).await?);
         }
         // Without a deadline, no later call splits the rest, so a scanned chunk must have the full size too. That takes
