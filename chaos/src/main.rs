@@ -176,8 +176,8 @@ enum Command {
         #[arg(long, default_value_t = 1, requires = "goals", value_parser = clap::value_parser!(u32).range(1..=100))]
         shrink: u32,
     },
-    /// Measures the time and resource usage of one full load, compared with mydumper and myloader,
-    /// mariadb-dump, and LOAD DATA of prepared files.
+    /// Measures the time and resource usage of one full load, compared with SELECT INTO OUTFILE and LOAD DATA, or with
+    /// other tools.
     BenchLoad(bench::load::Options),
     /// Measures the duration of a diff and the worker's memory, compared with `SELECT *` on both servers.
     BenchDiff(bench::diff::Options),

@@ -311,6 +311,7 @@ pub fn load_status(load: &LoadProgress) -> LoadStatus {
         meta_binlog_gtid: load.start_binlog_gtid.clone(),
         snapshot: load.snapshot.clone(),
         throttled: load.throttled.clone(),
+        slow_link: load.slow_link.clone(),
         bps: (load.rows_per_second * average_row_bytes(load)) as i64,
         tables: load.tables.iter().map(table_status).collect(),
         rows_per_second: load.rows_per_second as i64,

@@ -28,6 +28,10 @@ struct LimitedLink {
 }
 
 impl LimitedLink {
+    fn new(mbit_per_second: u32) -> Self {
+        Self { mbit_per_second, busy_until: Mutex::new(Instant::now()) }
+    }
+
     /// Reserves the link for `bytes`, and returns the time at which their transmission starts.
     fn reserve(&self, bytes: usize) -> Instant {
         let mut busy_until = self.busy_until.lock();
@@ -49,7 +53,7 @@ struct Faults {
     /// A one-way delay that is not a fault, so it remains when the proxy heals.
     base_latency: Option<Duration>,
     /// The links to the server and to the client, if bandwidth is limited. They remain when the proxy heals.
-    links: Option<Arc<[LimitedLink; 2]>>,
+    links: Option<[Arc<LimitedLink>; 2]>,
     /// The rate of each new connection in each direction, in Mbit/s. It remains when the proxy heals.
     connection_speed: Option<u32>,
     /// The bytes that were forwarded to the server and to the client.
@@ -192,8 +196,16 @@ impl Proxy {
     /// Limits the total rate of all connections in each direction. The rate must be positive, and
     /// [`Self::heal`] does not remove the limit.
     pub fn limit_bandwidth(&self, mbit_per_second: u32) {
-        let link = || LimitedLink { mbit_per_second, busy_until: Mutex::new(Instant::now()) };
-        self.faults.send_modify(|f| f.links = Some(Arc::new([link(), link()])));
+        let link = || Arc::new(LimitedLink::new(mbit_per_second));
+        self.faults.send_modify(|f| f.links = Some([link(), link()]));
+    }
+
+    /// Limits the total rate of both directions of all `proxies`, as if they shared one link.
+    pub fn limit_shared_bandwidth(proxies: &[&Self], mbit_per_second: u32) {
+        let link = Arc::new(LimitedLink::new(mbit_per_second));
+        for proxy in proxies {
+            proxy.faults.send_modify(|f| f.links = Some([Arc::clone(&link), Arc::clone(&link)]));
+        }
     }
 
     /// Gives each new connection a fixed speed, which imitates a server with a core for every connection. The total rate
@@ -332,10 +344,7 @@ async fn pump(
     let (queue, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(64);
     let mut read_faults = faults.clone();
     let forwarded = Arc::clone(&faults.borrow().forwarded);
-    let own_link = faults
-        .borrow()
-        .connection_speed
-        .map(|mbit_per_second| LimitedLink { mbit_per_second, busy_until: Mutex::new(Instant::now()) });
+    let own_link = faults.borrow().connection_speed.map(LimitedLink::new);
     let reader = async move {
         // The buffer and the queue act as the TCP window, which is larger on a high-latency link.
         let far = read_faults.borrow().base_latency.is_some();
@@ -346,7 +355,7 @@ async fn pump(
             read_faults.wait_for(|f| !held(f)).await.context("the proxy has been dropped")?;
             let n = from.read(&mut buffer).await?;
             let Faults { delay, base_latency, .. } = *read_faults.borrow();
-            let turn = read_faults.borrow().links.as_deref().map(|links| links[direction].reserve(n));
+            let turn = read_faults.borrow().links.as_ref().map(|links| links[direction].reserve(n));
             let turn = turn.max(own_link.as_ref().map(|link| link.reserve(n)));
             let at = turn.unwrap_or_else(Instant::now) + delay + base_latency.unwrap_or_default();
             if n == 0 {

@@ -6,7 +6,7 @@ use clap::ValueEnum as _;
 
 use super::{
     Servers, diff, failover,
-    goals::{self, Case},
+    goals::{self, Case, LOAD_GOAL},
     load::{self, Shape},
     setting::Setting,
     sync,
@@ -15,7 +15,8 @@ use super::{
 
 /// The round-trip time to a target in another city.
 const REMOTE_ROUND_TRIP_MS: u64 = 30;
-const REMOTE_TARGET: Setting = Setting { distance: Some(REMOTE_ROUND_TRIP_MS), default_servers: false };
+const REMOTE_TARGET: Setting =
+    Setting { distance: Some(REMOTE_ROUND_TRIP_MS), default_servers: false, bandwidth: None };
 const KILLS: u32 = 10;
 
 fn backlog_options(name: &str, rows: u32, setting: Setting) -> sync::Options {
@@ -23,6 +24,7 @@ fn backlog_options(name: &str, rows: u32, setting: Setting) -> sync::Options {
         rows,
         only: Some(name.to_owned()),
         no_rivals: false,
+        compress: false,
         repeat: 1,
         servers: Servers::default(),
         setting,
@@ -34,27 +36,27 @@ pub async fn run_comparisons() -> Result<()> {
     let mut table = Table::default();
     measure_remote_target(&mut table).await?;
 
-    let default_servers = Setting { distance: None, default_servers: true };
-    for (what, shape, setting, goal) in [
-        (
-            "one table of 1.5 million rows with AUTO_INCREMENT",
-            Shape::OneTable,
-            Setting::default(),
-            Goal::AtLeast(1.3),
-        ),
-        ("eight tables, 2 million rows", Shape::EightTables, Setting::default(), Goal::AtLeast(1.3)),
-        ("the same with default server settings", Shape::EightTables, default_servers, Goal::AtLeast(1.3)),
-        ("1,500 tables of two rows", Shape::ManyTables, Setting::default(), Goal::AtLeast(2.0)),
-        ("120,000 rows of 5 KB", Shape::LargeRows, Setting::default(), Goal::AtLeast(1.2)),
-        ("750,000 rows, five secondary indexes", Shape::FiveKeys, Setting::default(), Goal::None),
+    let default_servers = Setting::DEFAULT_SERVERS;
+    for (what, shape, setting) in [
+        ("one table of 1.5 million rows with AUTO_INCREMENT", Shape::OneTable, Setting::default()),
+        ("eight tables, 2 million rows", Shape::EightTables, Setting::default()),
+        ("the same with default server settings", Shape::EightTables, default_servers),
+        ("1,500 tables of two rows", Shape::ManyTables, Setting::default()),
+        ("120,000 rows of 5 KB", Shape::LargeRows, Setting::default()),
+        ("750,000 rows, five secondary indexes", Shape::FiveKeys, Setting::default()),
     ] {
         let figures = load::run(&load::Options { setting, ..load::Options::for_shape(shape) }).await?;
         let (ours, rival) = figures
             .ours
             .first()
             .zip(figures.rivals.first())
-            .context("no result from mydumper; check that mydumper and myloader are installed")?;
-        table.add_speed_ratio(&format!("load, {what}"), ours.time, ("mydumper + myloader", *rival), goal);
+            .context("the baseline could not copy the tables")?;
+        table.add_speed_ratio(
+            &format!("load, {what}"),
+            ours.time,
+            ("OUTFILE + LOAD DATA", *rival),
+            LOAD_GOAL,
+        );
     }
 
     goals::measure_backlog(&mut table, Servers::default(), "1 row of", 1.5, 1).await?;
@@ -73,7 +75,7 @@ async fn measure_remote_target(table: &mut Table) -> Result<()> {
         load::run(&load::Options { setting: REMOTE_TARGET, ..load::Options::for_shape(Shape::FourTables) })
             .await?;
     let ([near, far], [rival]) = (figures.ours.as_slice(), figures.rivals.as_slice()) else {
-        anyhow::bail!("no result from mydumper; check that mydumper and myloader are installed")
+        anyhow::bail!("the baseline could not copy the tables")
     };
 
     let start = [
@@ -88,7 +90,7 @@ async fn measure_remote_target(table: &mut Table) -> Result<()> {
     );
 
     let what = format!("{away}: load of 400,000 rows in four tables");
-    table.add_speed_ratio(&what, far.time, ("mydumper + myloader", *rival), Goal::None);
+    table.add_speed_ratio(&what, far.time, ("OUTFILE + LOAD DATA", *rival), Goal::None);
     let what = format!("{away}: the same from the first rows on");
     table.add_speed_ratio(
         &what,
@@ -163,6 +165,7 @@ pub async fn run_scaling() -> Result<()> {
     for (cost, rows) in costs.iter_mut().zip([5_000_000, 50_000_000]) {
         let figures = sync::run(&sync::Options {
             no_rivals: true,
+            compress: false,
             ..backlog_options("100 rows", rows, Setting::default())
         })
         .await?;

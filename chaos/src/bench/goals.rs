@@ -12,6 +12,8 @@ use super::{
 };
 
 const MYSQL: Servers = Servers { source: Server::MySql80, target: Server::MySql84 };
+/// The goal for the speed ratio between any load and its baseline.
+pub(super) const LOAD_GOAL: Goal = Goal::AtLeast(1.1);
 
 /// A measurement that has a goal.
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -92,17 +94,17 @@ async fn measure_mysql_load(table: &mut Table, shape: Shape, tables: u32, rows: 
         rows: Some(rows),
         ..load::Options::for_shape(shape)
     };
-    compare_load(table, &format!("load into {}, {tables} × {rows} rows", MYSQL.target), &options, 1.4).await
+    compare_load(table, &format!("load into {}, {tables} × {rows} rows", MYSQL.target), &options).await
 }
 
 async fn measure_default_loads(table: &mut Table, shrink: u32) -> Result<()> {
     let servers = Servers { source: Server::MySql84, target: Server::MySql84 };
-    let setting = Setting { distance: None, default_servers: true };
-    for (shape, tables, rows, goal) in [
-        (Shape::Documents, 1, 80_000 / shrink, 1.3),
-        (Shape::OneTable, 1, 1_000_000 / shrink, 1.3),
-        (Shape::UuidKeys, 1, 500_000 / shrink, 1.4),
-        (Shape::ManyTables, 1500 / shrink, 2, 1.4),
+    let setting = Setting::DEFAULT_SERVERS;
+    for (shape, tables, rows) in [
+        (Shape::Documents, 1, 80_000 / shrink),
+        (Shape::OneTable, 1, 1_000_000 / shrink),
+        (Shape::UuidKeys, 1, 500_000 / shrink),
+        (Shape::ManyTables, 1500 / shrink, 2),
     ] {
         let options = load::Options {
             servers,
@@ -112,18 +114,17 @@ async fn measure_default_loads(table: &mut Table, shrink: u32) -> Result<()> {
             ..load::Options::for_shape(shape)
         };
         let what = format!("load with default settings, {shape:?}, {tables} × {rows} rows");
-        compare_load(table, &what, &options, goal).await?;
+        compare_load(table, &what, &options).await?;
     }
     Ok(())
 }
 
-/// Compares one load with mydumper and myloader.
-async fn compare_load(table: &mut Table, what: &str, options: &load::Options, goal: f64) -> Result<()> {
+/// Compares one load with the baseline.
+async fn compare_load(table: &mut Table, what: &str, options: &load::Options) -> Result<()> {
     let figures = Box::pin(load::run(options)).await?;
     let results = figures.ours.first().zip(figures.rivals.first());
-    let (ours, rival) =
-        results.context("no result from mydumper; check that mydumper and myloader are installed")?;
-    table.add_speed_ratio(what, ours.time, ("mydumper + myloader", *rival), Goal::AtLeast(goal));
+    let (ours, rival) = results.context("the baseline could not copy the tables")?;
+    table.add_speed_ratio(what, ours.time, ("OUTFILE + LOAD DATA", *rival), LOAD_GOAL);
     Ok(())
 }
 
@@ -142,8 +143,15 @@ pub(super) async fn measure_backlog(
 ) -> Result<()> {
     let rows = 1_000_000 / shrink;
     let only = Some(name.to_owned());
-    let options =
-        sync::Options { rows, only, no_rivals: false, repeat: 1, servers, setting: Setting::default() };
+    let options = sync::Options {
+        rows,
+        only,
+        no_rivals: false,
+        compress: false,
+        repeat: 1,
+        servers,
+        setting: Setting::default(),
+    };
     let figures = Box::pin(sync::run(&options)).await?;
     let figures = figures.first().context("the sync benchmark returned no result")?;
     let replica = *figures.times.native.last().context("no replica")?;

@@ -15,9 +15,15 @@ pub struct Setting {
     /// data.
     #[arg(long)]
     pub default_servers: bool,
+    /// Send all of raft-dm's traffic with the source and the target over one link of this rate.
+    #[arg(long, value_name = "MBIT_PER_S", value_parser = clap::value_parser!(u32).range(1..))]
+    pub bandwidth: Option<u32>,
 }
 
 impl Setting {
+    /// Servers with their default settings, and direct links.
+    pub(super) const DEFAULT_SERVERS: Self = Self { distance: None, default_servers: true, bandwidth: None };
+
     /// Returns the options for `server`: a buffer pool and a redo log of `size`, or its defaults with
     /// `--default-servers`.
     pub(super) fn server(self, server: Server, size: &str) -> DatabaseOptions {
@@ -44,6 +50,40 @@ impl Setting {
     }
 }
 
+/// The links from raft-dm to both servers.
+pub(super) struct Links {
+    pub source: ServerLink,
+    pub target: ServerLink,
+}
+
+impl Links {
+    /// Creates the links. `distance` applies to the target, and both links share the `bandwidth` in Mbit/s.
+    pub(super) async fn open(
+        source: &Database,
+        target: &Database,
+        distance: Option<u64>,
+        bandwidth: Option<u32>,
+    ) -> Result<Self> {
+        let Some(bandwidth) = bandwidth else {
+            let source = ServerLink::open(source, None).await?;
+            return Ok(Self { source, target: ServerLink::open(target, distance).await? });
+        };
+
+        let to_source = Proxy::start(source.port()).await?;
+        let to_target = Proxy::start(target.port()).await?;
+        Proxy::limit_shared_bandwidth(&[&to_source, &to_target], bandwidth);
+        let links = Self { source: ServerLink::through(to_source), target: ServerLink::through(to_target) };
+        links.target.set_distance(distance.unwrap_or_default());
+        Ok(links)
+    }
+
+    /// Returns the bytes that have passed the proxies so far.
+    pub(super) fn bytes(&self) -> u64 {
+        let proxies = [&self.source.proxy, &self.target.proxy].into_iter().flatten();
+        proxies.flat_map(Proxy::forwarded_bytes).sum()
+    }
+}
+
 /// The link to a server, either direct or through a delaying proxy.
 pub(super) struct ServerLink {
     port: u16,
@@ -54,10 +94,13 @@ impl ServerLink {
     /// Creates a link with a round-trip time of `distance` milliseconds, or a direct link for `None`.
     pub(super) async fn open(server: &Database, distance: Option<u64>) -> Result<Self> {
         let Some(distance) = distance else { return Ok(Self { port: server.port(), proxy: None }) };
-        let proxy = Proxy::start(server.port()).await?;
-        let link = Self { port: proxy.port(), proxy: Some(proxy) };
+        let link = Self::through(Proxy::start(server.port()).await?);
         link.set_distance(distance);
         Ok(link)
+    }
+
+    fn through(proxy: Proxy) -> Self {
+        Self { port: proxy.port(), proxy: Some(proxy) }
     }
 
     pub(super) fn port(&self) -> u16 {

@@ -13,7 +13,7 @@ use super::{
     Servers, lag, median_run, percentile,
     replica::{gtid_position, start_replica, time_catch_up, wait_for_position},
     server_usage::wait_until_idle,
-    setting::{ServerLink, Setting},
+    setting::{Links, Setting},
     usage::ProcessUsage,
     workload::{self, SCHEMA, Workload},
 };
@@ -37,10 +37,13 @@ pub struct Options {
     /// Run only the backlogs whose name contains this text, and skip the lag measurement.
     #[arg(long)]
     pub only: Option<String>,
-    /// Skip the replicas and the lag measurement. Implied by `--distance`, which would not slow the
-    /// replicas down.
+    /// Skip the replicas and the lag measurement. Implied by `--distance` and `--bandwidth`, which would not
+    /// slow the replicas down.
     #[arg(long)]
     pub no_rivals: bool,
+    /// Use the compressed protocol with both servers.
+    #[arg(long)]
+    pub compress: bool,
     /// Measure this many backlogs of each kind, and report the one with raft-dm's median time.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub repeat: u32,
@@ -74,7 +77,8 @@ pub struct CatchUp {
 
 /// Prints a table of backlogs, and the lag.
 pub async fn run(options: &Options) -> Result<Vec<BacklogResults>> {
-    let has_rivals = !options.no_rivals && options.setting.distance.is_none();
+    let Setting { distance, bandwidth, .. } = options.setting;
+    let has_rivals = !options.no_rivals && distance.is_none() && bandwidth.is_none();
     let replicas = if has_rivals { THREADS.len() } else { 0 };
     let (deployment, replicas) = start_servers(options.servers, options.setting, "512M", replicas).await?;
     let result = measure(&deployment, &replicas, options).await;
@@ -128,10 +132,16 @@ async fn measure(
     let at = gtid_position(&mut conn, TIMEOUT).await?;
     within(TIMEOUT, "fill the source", workload::create(&deployment.source)).await?;
 
-    let link = ServerLink::open(&deployment.target, setting.distance.map(|_| 0)).await?;
-    let task =
-        TaskFile { target_port: link.port(), ..TaskFile::new(TASK, SOURCE, &deployment.target, &[SCHEMA]) };
-    deployment.cluster.create_source(&SourceFile::new(SOURCE, &deployment.source)).await?;
+    let Deployment { source, target, .. } = deployment;
+    let links = Links::open(source, target, setting.distance.map(|_| 0), setting.bandwidth).await?;
+    let mut source_file = SourceFile { port: links.source.port(), ..SourceFile::new(SOURCE, source) };
+    let mut task =
+        TaskFile { target_port: links.target.port(), ..TaskFile::new(TASK, SOURCE, target, &[SCHEMA]) };
+    if options.compress {
+        source_file.compress();
+        task.compress();
+    }
+    deployment.cluster.create_source(&source_file).await?;
     deployment.start_on_lanes(&task).await?;
     deployment.wait_syncing(TIMEOUT).await?;
 
@@ -161,7 +171,7 @@ async fn measure(
         let wanted = |w: &Workload| options.only.as_ref().is_none_or(|name| w.name().contains(name));
         for workload in Workload::ALL.into_iter().filter(wanted) {
             for distance in setting.distances() {
-                link.set_distance(distance.unwrap_or_default());
+                links.target.set_distance(distance.unwrap_or_default());
                 let mut runs = Vec::new();
                 for _ in 0..options.repeat {
                     runs.push(

@@ -29,6 +29,7 @@ mod extended {
             (&["bench-workloads", "--shrink=50", "--repeat=1"][..], "ten times the size"),
             (&["bench-updates"], "scattered"),
             (&["bench-load", "--rows=100", "--rivals=mariadb-dump", "--repeat=2"], "median of MariadbDump"),
+            (&["bench-load", "--rows=100", "--variants=compress,no-target-binlog"], "with NoTargetBinlog"),
             (&["bench-load", "--rows=100", "--convert"], "goal 0.8"),
             (&["bench-sync", "--rows=1000", "--only=40 columns", "--no-rivals", "--repeat=2"], "relaxed"),
         ] {

@@ -153,6 +153,13 @@ pub struct LargeDatabaseArgs {
     /// Connections that read and write, from 1 to 64. Default: from 4 up to 16, while the throughput grows.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=64))]
     pub threads: Option<u32>,
+    /// Compress the traffic with both servers, or with one of them, to save time and bytes on a slow link
+    #[arg(long, value_enum, value_name = "SERVERS", num_args = 0..=1, require_equals = true, default_missing_value = "both")]
+    pub compress: Option<CompressedServers>,
+    /// Keep the rows of the first copy out of the target's binlog. The target must have no replicas, and its backups from
+    /// before the copy cannot be rolled forward
+    #[arg(long, conflicts_with = "backup")]
+    pub no_target_binlog: bool,
     /// Skip the copy, because the target was restored from a backup of this binlog position
     #[arg(long, value_name = "FILE:OFFSET", value_parser = parse_position, group = "backup", conflicts_with = "copy_only")]
     pub from_position: Option<(String, u32)>,
@@ -165,6 +172,14 @@ pub struct LargeDatabaseArgs {
     /// Accept or continue an earlier verification that began at most this long ago, such as `12h`
     #[arg(long, value_name = "DURATION", value_parser = parse_age, conflicts_with = "copy_only")]
     pub max_verification_age: Option<Duration>,
+}
+
+/// The servers whose traffic is compressed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum CompressedServers {
+    Both,
+    Source,
+    Target,
 }
 
 /// The flags of `migrate` that throttle the copy and the verification.

@@ -10,11 +10,15 @@ use dm_proto::{
 };
 use std::time::Instant;
 
+const SLOW_LINK_ADVICE: &str = "the copy is waiting for the network. To send fewer bytes, interrupt this command and run \
+                                it again with --compress. The copy resumes.";
+
 impl Migration {
     /// Shows the progress of the full load until it has finished.
     pub(super) async fn wait_for_copy(&mut self) -> Result<(), Failure> {
         let started = Instant::now();
         let mut was_loading = false;
+        let mut has_advised_compression = false;
         loop {
             let status = self.next_status().await?;
             let subtask = &status.subtask;
@@ -22,6 +26,10 @@ impl Migration {
                 (SubtaskState::Replicating | SubtaskState::Done | SubtaskState::Switched, _) => break,
                 (SubtaskState::Loading, Some(load)) if !load.tables.is_empty() => {
                     was_loading = true;
+                    if !load.slow_link.is_empty() && !has_advised_compression {
+                        self.console.entry(Tone::Warning, "Slow link", SLOW_LINK_ADVICE);
+                        has_advised_compression = true;
+                    }
                     let (percent, text) = describe_load(load);
                     let stall =
                         status.findings.iter().find(|finding| finding.code == Code::NoProgress.number());

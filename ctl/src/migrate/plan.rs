@@ -5,7 +5,7 @@ use super::selection::{block_allow_list, name_pattern, qualify_objects};
 use super::server::{Server, Side, hide_passwords};
 use super::transform::parse_rules;
 use super::url::ServerUrl;
-use crate::args::MigrateArgs;
+use crate::args::{CompressedServers, MigrateArgs};
 use crate::output::write_stderr;
 use crate::private_cluster::{Credentials, migration_identity, short_hash};
 use dm_proto::config::{
@@ -90,7 +90,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Sets the list that `--all-databases` stands for, and validates the flags that depend on it.
+    /// Sets the list that `--all-databases` selects, and validates the flags that depend on it.
     pub(super) fn select_databases(&mut self, names: Vec<String>) -> Result<(), Error> {
         self.target.databases.clone_from(&names);
         self.source.databases = names;
@@ -226,6 +226,9 @@ impl Plan {
             // unless the user requests it.
             file["diff"]["auto-repair"] = json!(self.args.large.auto_repair);
         }
+        if self.args.large.no_target_binlog {
+            file["loaders"][MIGRATE_BLOCK]["no-target-binlog"] = json!(true);
+        }
         if let Some(threads) = self.args.large.threads {
             file["mysql-instances"][0]["mydumper-config-name"] = json!(MIGRATE_BLOCK);
             file["mysql-instances"][0]["syncer-config-name"] = json!(MIGRATE_BLOCK);
@@ -331,6 +334,12 @@ fn parse_servers(args: &mut MigrateArgs) -> Result<[Server; 2], Error> {
     let server = |side: Side, url, path: Option<&String>| {
         let mut server = Server::new(side, url, &file.options(side.name(), path.map(String::as_str)))?;
         server.password_command = side.find_password_command(args)?;
+        server.compress = match args.large.compress {
+            Some(CompressedServers::Both) => true,
+            Some(CompressedServers::Source) => side == Side::Source,
+            Some(CompressedServers::Target) => side == Side::Target,
+            None => false,
+        };
         Ok::<_, Error>(server)
     };
     Ok([

@@ -57,6 +57,7 @@ pub(super) struct Server {
     pub user: String,
     password: Option<Secret>,
     pub allows_cleartext: bool,
+    pub compress: bool,
     /// The program that prints the password. It takes precedence over `password`.
     pub password_command: Option<PathBuf>,
     /// The absolute paths of `ssl-ca`, `ssl-cert` and `ssl-key`.
@@ -116,6 +117,7 @@ impl Server {
             user,
             password,
             allows_cleartext,
+            compress: false,
             password_command: None,
             tls_files,
         })
@@ -187,14 +189,16 @@ impl Server {
 
     /// Returns the block `from` of a source file, or `target-database` of a task file.
     pub(super) fn connection_block(&self) -> Value {
+        let mut block = json!({"host": self.host, "port": self.port, "user": self.user});
+        if self.compress {
+            block["compress"] = json!(true);
+        }
         if self.password_command.is_some() {
-            let credential = self.credential_name(self.tls);
-            return json!({"host": self.host, "port": self.port, "user": self.user, "credential": credential});
+            block["credential"] = json!(self.credential_name(self.tls));
+            return block;
         }
 
-        let password = self.password.as_ref().map_or("", Secret::expose);
-        let mut block =
-            json!({"host": self.host, "port": self.port, "user": self.user, "password": password});
+        block["password"] = json!(self.password.as_ref().map_or("", Secret::expose));
         if self.allows_cleartext {
             block["enable-cleartext-plugin"] = json!(true);
         }

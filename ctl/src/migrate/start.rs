@@ -22,8 +22,8 @@ const FIXED_SETTINGS: [(&str, &str); 5] = [
     ("/mysql-instances/0/meta", "another setting of --from-position or --from-gtid"),
     ("/task-mode", "another setting of --copy-only"),
 ];
-const CONNECTION_KEYS: [&str; 7] =
-    ["host", "port", "user", "password", "credential", "security", "enable-cleartext-plugin"];
+const CONNECTION_KEYS: [&str; 8] =
+    ["host", "port", "user", "password", "credential", "security", "enable-cleartext-plugin", "compress"];
 
 impl Migration {
     /// Fails unless the `stored` task is an earlier run of this migration.
@@ -114,6 +114,7 @@ impl Migration {
             vec![vec!["objects"], vec!["exclude-objects"], vec!["block-allow-list"], vec!["transform"]];
         paths.extend(CONNECTION_KEYS.map(|key| vec!["target-database", key]));
         paths.extend(limits.map(|key| vec!["loaders", MIGRATE_BLOCK, key]));
+        paths.push(vec!["loaders", MIGRATE_BLOCK, "no-target-binlog"]);
 
         // These settings keep their stored values unless a flag sets them.
         for key in ["ignore-checking-items", "definers"] {

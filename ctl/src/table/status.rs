@@ -106,6 +106,7 @@ fn format_error(error: &ProcessError) -> String {
 fn describe_slowness(subtask: &SubTaskStatus) -> String {
     match &subtask.status {
         Some(Status::Load(load)) if !load.throttled.is_empty() => format!("throttled: {}", load.throttled),
+        Some(Status::Load(load)) => load.slow_link.clone(),
         Some(Status::Sync(sync)) => sync.slow_tables.join("; "),
         _ => String::new(),
     }

@@ -18,8 +18,14 @@ pub(super) fn render_loads(overview: &GetOverviewResponse, max_tables: usize, sc
     let loads = overview.subtasks.iter().filter_map(|subtask| Some((subtask, subtask.load.as_ref()?)));
     let rows = loads.clone().flat_map(|(subtask, load)| load_rows(subtask, load, max_tables, screen));
     let mut lines = Grid::new(COLUMNS, rows).render(screen);
-    for (subtask, load) in loads.filter(|(_, load)| !load.throttled.is_empty()) {
-        let text = format!("{} on {} is throttled: {}", subtask.task, subtask.source, load.throttled);
+    for (subtask, load) in loads {
+        let text = if !load.throttled.is_empty() {
+            format!("{} on {} is throttled: {}", subtask.task, subtask.source, load.throttled)
+        } else if !load.slow_link.is_empty() {
+            format!("{} on {}: {}", subtask.task, subtask.source, load.slow_link)
+        } else {
+            continue;
+        };
         lines.extend(wrap(&text, screen.columns).into_iter().map(|line| Line::styled(Tone::Warning, line)));
     }
     lines

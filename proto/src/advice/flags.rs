@@ -4,7 +4,7 @@
 //! spellings, but change none. `golden/flag-advice.txt` shows the result for every sentence in the sources.
 
 /// The spellings of the settings, and their flags. Longer spellings come first.
-const SETTINGS: [(&str, &str); 20] = [
+const SETTINGS: [(&str, &str); 21] = [
     ("block-allow-list: do-dbs", "database"),
     ("block-allow-list: do-tables", "--tables"),
     ("block-allow-list: ignore-tables", "--exclude"),
@@ -18,6 +18,7 @@ const SETTINGS: [(&str, &str); 20] = [
     ("`objects`", "--objects"),
     ("`exclude-objects`", "--exclude-objects"),
     ("`max-history-length`", "--max-history-length"),
+    ("`no-target-binlog`", "--no-target-binlog"),
     ("`transform.tables.exclude-columns`", "--exclude-columns"),
     ("`transform.tables.latin1`", "--latin1"),
     ("`transform.tables.alter`", "--alter"),

@@ -25,6 +25,8 @@ pub struct Endpoint {
     pub tls: Option<DatabaseTls>,
     /// Whether the server may request the password in cleartext. Implies verified TLS or a Unix socket.
     pub allows_cleartext: bool,
+    /// Whether TCP connections use the compressed protocol.
+    pub compress: bool,
     /// The name of the workers' credential that supplies the password and the TLS settings. If it is set, `password`
     /// and `tls` are empty.
     pub credential: Option<String>,
@@ -67,6 +69,9 @@ pub(crate) struct DatabaseYaml {
     /// Sends the password in cleartext if the server requests it (`mysql_clear_password`), as IAM, PAM and LDAP accounts
     /// need. Requires `ssl-ca` or a Unix socket. Default: `false`.
     enable_cleartext_plugin: Option<bool>,
+    /// Compresses all traffic with the server, with zstd if the server has it and otherwise with zlib. This saves time
+    /// on a slow link, and costs CPU time on both sides. A Unix socket is never compressed. Default: `false`.
+    compress: Option<bool>,
 }
 
 impl DatabaseYaml {
@@ -117,7 +122,8 @@ impl DatabaseYaml {
 
         let session = self.session.unwrap_or_default().into_iter();
         let session = session.map(|(k, v)| (k.to_ascii_lowercase(), v.unwrap_or_default())).collect();
-        Ok((Endpoint { host, port, user, password, tls, allows_cleartext, credential }, session))
+        let compress = self.compress.unwrap_or(false);
+        Ok((Endpoint { host, port, user, password, tls, allows_cleartext, compress, credential }, session))
     }
 }
 

@@ -53,6 +53,8 @@ pub struct LoaderConfig {
     pub max_replica_lag: Option<Duration>,
     /// The hosts and ports of the target's replicas. If the list is empty, they are discovered.
     pub target_replicas: Vec<(String, u16)>,
+    /// Whether the rows of the first copy bypass the target's binlog.
+    pub no_target_binlog: bool,
     /// The directory for dump files, relative to the worker's working directory.
     pub dir: String,
     /// Whether `import-mode` requests a physical import, which only a stored task may do.
@@ -171,6 +173,9 @@ pub(crate) struct LoaderYaml {
     /// The replicas for `max-replica-lag`, each as `host:port`. They must accept the target's account. Default: the
     /// replicas that the target reports.
     target_replicas: Option<Vec<String>>,
+    /// Keep the rows of the first copy out of the target's binlog. The target must have no replicas and belong to no
+    /// cluster, and its earlier backups cannot be rolled forward. Default: `false`.
+    no_target_binlog: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
@@ -325,6 +330,7 @@ impl LoaderYaml {
                 .map(|address| parse_replica(address))
                 .collect::<Result<_, _>>()?,
             max_history_length: self.max_history_length.unwrap_or(0),
+            no_target_binlog: self.no_target_binlog.unwrap_or(false),
         })
     }
 }

@@ -723,4 +723,10 @@ codes! {
     ConditionUndecided 51266 "sync-unit" Internal High NeedsPerson,
         "The condition that selects a table's rows cannot be evaluated for a row change.",
         "Correct the reported cause, then run `resume-task`.";
+    TargetBinlogNeeded 51270 "dm-worker" Downstream High NeedsPerson,
+        "The copy cannot bypass the target's binlog: other servers depend on that binlog, or the account lacks a privilege.",
+        "Continue without `no-target-binlog`. A replica that was connected during such a copy lacks rows, and must be created again from a new backup.";
+    UnloggedRowsMissing 51271 "dm-worker" Downstream High NeedsPerson,
+        "The target has failed over after a copy that bypassed its binlog, so the new server may lack those rows.",
+        "Run `dmctl diff --repair`.";
 }

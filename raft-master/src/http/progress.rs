@@ -103,6 +103,7 @@ fn load_json(load: &LoadProgress) -> Value {
         "eta_seconds": load.eta_seconds,
         "snapshot": load.snapshot,
         "throttled": load.throttled,
+        "slow_link": load.slow_link,
         "tables": tables,
     })
 }

@@ -29,7 +29,8 @@ impl LoginId {
     }
 
     fn of_endpoint(endpoint: &Endpoint) -> Self {
-        let Endpoint { host, port, user, password, tls, allows_cleartext, credential } = endpoint;
+        let Endpoint { host, port, user, password, tls, allows_cleartext, compress: _, credential } =
+            endpoint;
         Self::new((host, port, user, password.expose(), tls, allows_cleartext, credential))
     }
 }

@@ -60,7 +60,7 @@ function tableRow(status) {
 }
 
 export function loadProgress(subtask) {
-  const { tables, progress, finishedBytes, throttled } = subtask.load;
+  const { tables, progress, finishedBytes, throttled, slowLink } = subtask.load;
   const rank = (status) => (status.finished ? 2 : status.rowsDone ? 0 : 1);
   const shown = [...tables].sort((a, b) => rank(a) - rank(b)).slice(0, MAX_TABLES);
   return h(
@@ -74,6 +74,7 @@ export function loadProgress(subtask) {
       [t("Copied"), formatBytes(finishedBytes)],
       [t("Throttled"), throttled || "–"],
     ),
+    slowLink && h("p", slowLink),
     subtask.state !== "Done" && rateLimitSlider(subtask),
     table([t("Table"), t("Progress"), `#${t("Rows")}`, `#${t("Time left")}`], shown.map(tableRow)),
     andMore(tables.length - shown.length),

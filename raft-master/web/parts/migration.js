@@ -1,4 +1,4 @@
-// Where a migration stands: its phases, its servers and its databases. The leader determines the phase.
+// The progress of a migration: its phases, its servers and its databases. The leader determines the phase.
 import { h } from "../dom.js";
 import { formatCount, formatDuration } from "../format.js";
 import { t } from "../i18n.js";

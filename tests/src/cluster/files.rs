@@ -32,6 +32,12 @@ impl SourceFile {
         }
     }
 
+    /// Enables the compressed protocol for the source.
+    pub fn compress(&mut self) {
+        // The first additional lines continue the `from` block.
+        self.extra.insert(0, "  compress: true".to_owned());
+    }
+
     /// Renders the file as YAML.
     pub fn yaml(&self) -> String {
         let (user, password) = &self.user;
@@ -60,6 +66,8 @@ pub struct TaskFile {
     pub target_port: u16,
     /// User and password on the target.
     pub target_user: (String, String),
+    /// Additional settings of `target-database`, as `key: value`.
+    pub target_settings: Vec<String>,
     /// Ids of the sources.
     pub sources: Vec<String>,
     /// Schemas that are migrated (`do-dbs`).
@@ -80,6 +88,7 @@ impl TaskFile {
             target_host: "127.0.0.1".to_owned(),
             target_port: target.port(),
             target_user: (TARGET_USER.to_owned(), target.password().to_owned()),
+            target_settings: Vec::new(),
             sources: vec![source.to_owned()],
             schemas: schemas.iter().map(|s| (*s).to_owned()).collect(),
             instance: Vec::new(),
@@ -87,11 +96,18 @@ impl TaskFile {
         }
     }
 
+    /// Enables the compressed protocol for the target.
+    pub fn compress(&mut self) {
+        self.target_settings.push("compress: true".to_owned());
+    }
+
     /// Renders the file as YAML.
     pub fn yaml(&self) -> String {
         // A JSON string is a valid YAML scalar, whatever characters a user's own password has.
         let [host, user, password] =
             [&self.target_host, &self.target_user.0, &self.target_user.1].map(|text| serde_json::json!(text));
+        let target_settings: String =
+            self.target_settings.iter().map(|setting| format!("  {setting}\n")).collect();
         let settings: String = self.instance.iter().map(|setting| format!("    {setting}\n")).collect();
         let sources: String = self
             .sources
@@ -101,8 +117,8 @@ impl TaskFile {
         let quoted: Vec<String> = self.schemas.iter().map(|s| format!("\"{s}\"")).collect();
         format!(
             "name: \"{}\"\ntask-mode: \"{}\"\ntarget-database:\n  host: {host}\n  port: {}\n  \
-             user: {user}\n  password: {password}\nmysql-instances:\n{sources}block-allow-list:\n  ours:\n    \
-             do-dbs: [{}]\n{}",
+             user: {user}\n  password: {password}\n{target_settings}mysql-instances:\n{sources}\
+             block-allow-list:\n  ours:\n    do-dbs: [{}]\n{}",
             self.name,
             self.mode,
             self.target_port,

@@ -8,7 +8,7 @@ const FULL_TEXT_ITEM: &str = "conversion";
 /// The statements are also joined into one line, so the comment must not begin with `--`.
 const FULL_TEXT_COMMENT: &str = " /* WARNING: from now on, a MATCH fails with error 1191 unless a FULLTEXT index has exactly its columns */";
 
-/// Returns the statements that convert `tables`. Those for the `full_text` tables carry their warning, because whoever
+/// Returns the statements that convert `tables`. Those for the `full_text` tables carry their warning, because the user who
 /// runs them may see nothing else.
 pub fn conversion_statements(
     server: &ServerInfo,

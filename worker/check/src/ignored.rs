@@ -7,11 +7,11 @@ use dm_worker_db::problem::Impact;
 use crate::{
     items::{CheckItems, SOURCE_CONNECTION, TARGET_CONNECTION},
     start_point::START_TIME_ITEM,
-    transform,
+    transform, unlogged_copy,
 };
 
 /// The items that cannot be ignored, because the task cannot be checked or run without them.
-const MANDATORY_ITEMS: [&str; 10] = [
+const MANDATORY_ITEMS: [&str; 11] = [
     SOURCE_CONNECTION,
     TARGET_CONNECTION,
     "source_config",
@@ -22,6 +22,7 @@ const MANDATORY_ITEMS: [&str; 10] = [
     "replication_loop",
     START_TIME_ITEM,
     transform::ITEM,
+    unlogged_copy::ITEM,
 ];
 /// Pairs of a name in `ignore-checking-items` and an additional item that the name covers.
 const ITEM_ALIASES: [(&str, &str); 7] = [

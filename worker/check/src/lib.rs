@@ -46,6 +46,7 @@ mod target_rows;
 mod task_file;
 mod transform;
 mod truncated_scans;
+mod unlogged_copy;
 mod unsupported_tables;
 mod untried_statements;
 

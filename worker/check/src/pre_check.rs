@@ -26,7 +26,7 @@ use crate::{
     json_types, long_snapshots, loops, profile, server_uuid, session, source, source_history, start_point,
     statement_sessions, tables, target, target_rows,
     task_file::parse_subtasks,
-    transform, truncated_scans, untried_statements,
+    transform, truncated_scans, unlogged_copy, untried_statements,
 };
 
 /// Whether a pre-check also samples the source's rows, which takes time and can cause only warnings.
@@ -135,6 +135,7 @@ async fn check_task(
     let is_new = request.begins_anew || !has_run;
     if is_new {
         target::reject_unwritable_target(&target.server.info, items);
+        Box::pin(unlogged_copy::check_no_target_binlog(subtask, &mut target.server, items)).await;
     }
     if subtask.task_mode == TaskMode::Load {
         // The tables in dump files need not exist on the source, so only the target is checked.

@@ -208,13 +208,18 @@ pub(crate) fn reverse_files(
 }
 
 fn connection_block(
-    Endpoint { host, port, user, password, tls, allows_cleartext, credential }: &Endpoint,
+    Endpoint { host, port, user, password, tls, allows_cleartext, compress, credential }: &Endpoint,
 ) -> Value {
+    let mut block = json!({"host": host, "port": port, "user": user});
+    if *compress {
+        block["compress"] = json!(true);
+    }
     if let Some(name) = credential {
-        return json!({"host": host, "port": port, "user": user, "credential": name});
+        block["credential"] = json!(name);
+        return block;
     }
 
-    let mut block = json!({"host": host, "port": port, "user": user, "password": password.expose()});
+    block["password"] = json!(password.expose());
     if *allows_cleartext {
         block["enable-cleartext-plugin"] = json!(true);
     }

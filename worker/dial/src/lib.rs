@@ -1,15 +1,18 @@
 #![cfg_attr(doc, doc = include_str!("../README.md"))]
 
+mod compression;
 mod error;
 mod error_class;
 pub mod error_number;
 mod forward;
+mod greeting;
 pub mod lockout;
 mod login;
 mod multi_statement;
 mod packet;
 mod password;
 mod product;
+mod proxy;
 mod query;
 mod refused;
 mod replaced;
@@ -20,11 +23,13 @@ mod signature;
 mod sql;
 mod tls;
 
+pub use compression::{Algorithm as CompressionAlgorithm, CompressedProtocol};
 pub use error::{CLEARTEXT_PLUGIN, DialError};
 pub use error_class::{
     ServerErrorClass, classify_server_error, is_statement_timeout, is_transaction_too_large,
     is_unclassified_error,
 };
+pub use greeting::{Greeting, split_at_nul};
 pub use login::{ACCESS_DENIED_STATE, LoginError, is_login_error, log_in};
 pub use multi_statement::{RowsOrError, query_until_error};
 pub use password::{Account, Password, PasswordError, PasswordProvider, PasswordSource};

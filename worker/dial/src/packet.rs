@@ -36,6 +36,12 @@ pub(crate) async fn read_packet(from: &mut (impl AsyncRead + Unpin)) -> io::Resu
     Ok(packet)
 }
 
+/// Returns `payload` with a header.
+pub(crate) fn with_header(sequence_id: u8, payload: &[u8]) -> Vec<u8> {
+    let [low, middle, high, ..] = payload.len().to_le_bytes();
+    [&[low, middle, high, sequence_id], payload].concat()
+}
+
 /// Sends and flushes a packet that already has its header.
 pub(crate) async fn send_packet(to: &mut (impl AsyncWrite + Unpin), packet: &[u8]) -> io::Result<()> {
     to.write_all(packet).await?;
@@ -48,6 +54,5 @@ pub(crate) async fn send_payload(
     sequence_id: u8,
     payload: &[u8],
 ) -> io::Result<()> {
-    let len = u32::try_from(payload.len()).map_err(io::Error::other)?.to_le_bytes();
-    send_packet(to, &[&[len[0], len[1], len[2], sequence_id], payload].concat()).await
+    send_packet(to, &with_header(sequence_id, payload)).await
 }

@@ -1,4 +1,4 @@
-//! The `sha256_password` authentication plugin, which the SQL driver does not support.
+//! Sends the password for `sha256_password`, which the SQL driver does not support, and for `caching_sha2_password`.
 
 use std::io;
 
@@ -8,9 +8,10 @@ use crate::packet::{HEADER_BYTES, SEQUENCE_ID, answer, read_packet, send_payload
 
 /// The name of the plugin in the protocol.
 pub const PLUGIN: &str = "sha256_password";
-const NONCE_BYTES: usize = 20;
-/// The payload that requests the server's public key.
+pub(crate) const NONCE_BYTES: usize = 20;
+/// The payloads with which the two plugins request the server's public key.
 const REQUEST_PUBLIC_KEY: u8 = 0x01;
+const CACHING_REQUEST_PUBLIC_KEY: u8 = 0x02;
 
 /// Encrypts a password for a connection without TLS: appends a NUL, XORs the result with the nonce, and
 /// encrypts it with the server's RSA public key (OAEP). The key is not verified, so only TLS protects against
@@ -29,13 +30,6 @@ pub fn encrypt_password(password: &[u8], nonce: &[u8], key: &[u8]) -> Result<Vec
     })
 }
 
-/// Returns the nonce if `packet`, which includes its header, is a request to switch to `sha256_password`.
-pub(crate) fn parse_switch_request(packet: &[u8]) -> Option<Vec<u8>> {
-    let data =
-        packet.get(HEADER_BYTES..)?.strip_prefix(&[answer::SWITCH])?.strip_prefix(PLUGIN.as_bytes())?;
-    Some(data.strip_prefix(&[0])?.get(..NONCE_BYTES)?.to_vec())
-}
-
 /// Authenticates with `sha256_password` after the switch request that had `sequence_id`, and returns the
 /// server's final packet. `secure` is whether the connection uses TLS.
 pub(crate) async fn log_in(
@@ -52,7 +46,29 @@ pub(crate) async fn log_in(
     if secure {
         return Ok(reply);
     }
+    send_encrypted_password(server, reply, password, nonce).await
+}
 
+/// Performs the full authentication of `caching_sha2_password` without TLS, after the server's request that had
+/// `sequence_id`. Returns the server's final packet.
+pub(crate) async fn complete_caching_login(
+    server: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    sequence_id: u8,
+    password: &[u8],
+    nonce: &[u8],
+) -> io::Result<Vec<u8>> {
+    send_payload(server, sequence_id.wrapping_add(1), &[CACHING_REQUEST_PUBLIC_KEY]).await?;
+    let reply = read_packet(server).await?;
+    send_encrypted_password(server, reply, password, nonce).await
+}
+
+/// Responds to the `reply` that has the server's public key, and returns the next packet. Any other `reply` is returned.
+async fn send_encrypted_password(
+    server: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    reply: Vec<u8>,
+    password: &[u8],
+    nonce: &[u8],
+) -> io::Result<Vec<u8>> {
     let Some(key) = reply[HEADER_BYTES..].strip_prefix(&[answer::MORE]) else { return Ok(reply) };
     let ciphertext = encrypt_password(password, nonce, key).map_err(io::Error::other)?;
     send_payload(server, reply[SEQUENCE_ID].wrapping_add(1), &ciphertext).await?;

@@ -12,7 +12,7 @@ use dm_worker_db::{connection::SharedConnection, failure::Failure};
 use dm_worker_objects::{copy_objects, refresh_statistics};
 use dm_worker_scan::{KeyComparer, ReadLock, Snapshot, Throttle};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
@@ -43,6 +43,7 @@ pub(crate) struct Load<'a> {
     pub is_resumed: bool,
     /// The folded target tables that keep their rows, although a table that they refer to is incomplete.
     pub lacking_parents: Mutex<BTreeSet<TableName>>,
+    pub unlogged_copy_began: Notify,
 }
 
 impl<'a> Load<'a> {
@@ -77,6 +78,7 @@ impl<'a> Load<'a> {
             max_packet: resume.max_allowed_packet,
             is_resumed: resume.load.as_ref().is_some_and(|load| !load.finished),
             lacking_parents: Mutex::default(),
+            unlogged_copy_began: Notify::new(),
         }
     }
 

@@ -25,11 +25,13 @@ mod reload;
 mod restore;
 mod rounds;
 mod ruled_tables;
+mod slow_link;
 mod split;
 mod stall;
 mod start_location;
 mod switches;
 mod target_queries;
+mod unlogged_copy;
 mod window;
 
 use std::time::Duration;
@@ -116,6 +118,8 @@ impl Unit for LoadUnit {
         let end = tokio::select! {
             biased;
             end = load.run(&mut resume, self.run_stream) => end,
+            failure = Box::pin(load.until_target_has_replica()) => Err(failure),
+            never = Box::pin(load.watch_links()) => never,
             never = load.report_periodically() => never,
         };
         load.publish_progress();
@@ -196,6 +200,7 @@ impl Load<'_> {
 
         let has_stream = resume.checkpoint.is_some();
         if !has_stream && context.subtask.task_mode.reads_files() {
+            Box::pin(self.begin_unlogged_copy()).await?;
             let restore = Restore {
                 context,
                 attachment,
@@ -210,6 +215,7 @@ impl Load<'_> {
         }
 
         let mut is_planned = Box::pin(open_ledger(self, &rules, resume)).await?;
+        Box::pin(self.begin_unlogged_copy()).await?;
         if !has_stream && !context.subtask.task_mode.syncs() {
             let is_finished = tokio::select! {
                 is_finished = Box::pin(copy_from_one_snapshot(self)) => is_finished?,

@@ -2,7 +2,7 @@
 //! `mysql_native_password`, `sha256_password`, `mysql_clear_password`, or MariaDB's `ed25519` and `parsec`.
 //! The server may switch between these plugins.
 
-use dm_dial::DialError;
+use dm_dial::{CompressionAlgorithm, DialError, Greeting, split_at_nul};
 use mysql_common::packets::parse_parsec_salt;
 use mysql_common::scramble::{
     create_response_for_ed25519, create_response_for_parsec, scramble_native, scramble_sha256,
@@ -11,7 +11,7 @@ use mysql_common::scramble::{
 use crate::{
     config::{Password, ReplicationConfig},
     error::ReplicationError,
-    handshake::{ServerHandshake, split_at_nul},
+    handshake::handshake_response,
     packet::{PacketStream, status},
 };
 
@@ -35,9 +35,10 @@ const PERFORM_FULL_AUTH: u8 = 0x04;
 /// The connect timeout applies to each read and write.
 pub(crate) async fn authenticate(
     packets: &mut PacketStream,
-    greeting: &ServerHandshake,
+    greeting: &Greeting,
     config: &ReplicationConfig,
     password: &Password,
+    compression: Option<CompressionAlgorithm>,
 ) -> Result<(), ReplicationError> {
     let timeout = config.connect_timeout;
 
@@ -45,7 +46,7 @@ pub(crate) async fn authenticate(
     let mut plugin = if greeting.plugin == CACHING_SHA2 { CACHING_SHA2 } else { NATIVE };
     let mut nonce = greeting.nonce.clone();
     let auth_data = scramble(plugin, &nonce, password)?;
-    let mut response = greeting.response(&config.user, plugin, &auth_data)?;
+    let mut response = handshake_response(greeting, &config.user, plugin, &auth_data, compression)?;
     if packets.is_tls() {
         dm_dial::prepare_ssl_request(greeting.capabilities, &mut response)?;
     }

@@ -39,7 +39,8 @@ impl BinlogClient {
     /// # Errors
     /// Fails like [`Self::connect`].
     pub async fn connect_to_retain_binlog(config: &ReplicationConfig) -> Result<Self, ReplicationError> {
-        let mut conn = Connection::open(config).await?;
+        // With compression, the same buffers would let the source advance much further.
+        let mut conn = Connection::open(&ReplicationConfig { compress: false, ..config.clone() }).await?;
         conn.packets.minimise_receive_buffer()?;
         // The source closes a connection that is not read within this timeout. One year is the maximum.
         conn.query("SET SESSION net_write_timeout = 31536000").await?;

@@ -52,6 +52,8 @@ pub struct ReplicationConfig {
     pub tls: Option<dm_dial::Tls>,
     /// Whether the server may request the password in cleartext, over TLS or a Unix socket.
     pub allows_cleartext: bool,
+    /// Whether a TCP connection uses the compressed protocol, if the server offers it.
+    pub compress: bool,
     /// The server id of this client. It must be non-zero and differ from the ids of the source and its other
     /// replicas.
     pub server_id: u32,

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dm_dial::{Account, lockout::timeout_login, log_in};
+use dm_dial::{Account, CompressionAlgorithm, Greeting, lockout::timeout_login, log_in};
 
 use crate::{
     auth::authenticate,
     config::{Password, ReplicationConfig},
     error::ReplicationError,
-    handshake::ServerHandshake,
+    handshake::{check_flavor, parse_greeting},
     packet::{PacketStream, status},
     result_set,
     socket::Socket,
@@ -22,7 +22,7 @@ pub type TextRow = Vec<Option<Bytes>>;
 #[derive(Debug)]
 pub struct Connection {
     pub(crate) packets: PacketStream,
-    greeting: ServerHandshake,
+    greeting: Greeting,
     io_timeout: Duration,
 }
 
@@ -55,14 +55,20 @@ impl Connection {
         })?;
 
         let mut packets = PacketStream::new(stream);
-        let greeting = ServerHandshake::parse(&packets.read(io_timeout).await?)?;
-        greeting.check_flavor(config.flavor)?;
+        let greeting = parse_greeting(&packets.read(io_timeout).await?)?;
+        check_flavor(&greeting, config.flavor)?;
+        let wants_compression = config.compress && dm_dial::socket_path(&config.host).is_none();
+        let compression =
+            if wants_compression { CompressionAlgorithm::offered_by(greeting.capabilities) } else { None };
         if let Some(tls) = &config.tls {
-            packets = packets.upgrade_to_tls(&greeting, tls, &config.host, io_timeout).await?;
+            packets = packets.upgrade_to_tls(&greeting, tls, &config.host, compression, io_timeout).await?;
         }
 
-        authenticate(&mut packets, &greeting, &config, &password).await?;
+        authenticate(&mut packets, &greeting, &config, &password, compression).await?;
         packets.mark_authenticated();
+        if let Some(algorithm) = compression {
+            packets.start_compression(algorithm);
+        }
         Ok(Self { packets, greeting, io_timeout })
     }
 

@@ -3,11 +3,11 @@
 use std::{io, time::Duration};
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use dm_dial::DialError;
+use dm_dial::{CompressedProtocol, CompressionAlgorithm, DialError, Greeting};
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, timeout_at};
 
-use crate::{error::ReplicationError, handshake::ServerHandshake, socket::Socket};
+use crate::{error::ReplicationError, handshake::handshake_response, socket::Socket};
 
 /// The first byte of the server's packets.
 pub(crate) mod status {
@@ -49,10 +49,19 @@ struct SplitPacket {
     is_last: bool,
 }
 
+/// The layer between the socket and the packets of a compressed connection.
+#[derive(Debug)]
+struct Compression {
+    protocol: CompressedProtocol,
+    /// The received bytes that are not decompressed yet.
+    frames: BytesMut,
+}
+
 /// A connection that reads and writes MySQL packets. Reading is cancel-safe.
 #[derive(Debug)]
 pub(crate) struct PacketStream {
     stream: Socket,
+    compression: Option<Compression>,
     buffer: BytesMut,
     /// The received part of a payload that spans several packets.
     partial: Option<BytesMut>,
@@ -67,6 +76,7 @@ impl PacketStream {
     pub(crate) fn new(stream: Socket) -> Self {
         Self {
             stream,
+            compression: None,
             buffer: BytesMut::with_capacity(READ_BUFFER_BYTES),
             partial: None,
             split: None,
@@ -76,16 +86,17 @@ impl PacketStream {
         }
     }
 
-    /// Sends the `SSLRequest` packet and performs the TLS handshake.
+    /// Sends the `SSLRequest` packet and performs the TLS handshake. MySQL takes the `compression` from that packet.
     pub(crate) async fn upgrade_to_tls(
         mut self,
-        greeting: &ServerHandshake,
+        greeting: &Greeting,
         tls: &dm_dial::Tls,
         host: &str,
+        compression: Option<CompressionAlgorithm>,
         timeout: Duration,
     ) -> Result<Self, ReplicationError> {
-        let request =
-            dm_dial::prepare_ssl_request(greeting.capabilities, &mut greeting.response("", "", &[])?)?;
+        let mut response = handshake_response(greeting, "", "", &[], compression)?;
+        let request = dm_dial::prepare_ssl_request(greeting.capabilities, &mut response)?;
         self.write(&request, timeout).await?;
         // Data that arrived in plaintext must not be mistaken for data that arrived over TLS.
         if !self.buffer.is_empty() {
@@ -102,6 +113,19 @@ impl PacketStream {
     /// after the handshake.
     pub(crate) fn mark_authenticated(&mut self) {
         self.authenticated = true;
+    }
+
+    /// Switches to the compressed protocol, as the server does after a successful login.
+    pub(crate) fn start_compression(&mut self, algorithm: CompressionAlgorithm) {
+        let protocol = CompressedProtocol::new(algorithm);
+        self.compression = Some(Compression { protocol, frames: self.buffer.split() });
+    }
+
+    /// Decompresses one received frame into the buffer. Returns false if there is no complete frame.
+    fn decompress_frame(&mut self) -> Result<bool, ReplicationError> {
+        let Some(Compression { protocol, frames }) = &mut self.compression else { return Ok(false) };
+        // A new connection reads the same events again, so the damage is not permanent.
+        protocol.decode(frames, &mut self.buffer).map_err(|error| self.map_read_error(error))
     }
 
     /// Converts an I/O error to a lost connection, or to a TLS rejection if TLS failed before authentication.
@@ -145,11 +169,21 @@ impl PacketStream {
                 self.waiting_since = None;
                 return Ok(payload);
             }
+            if self.decompress_frame()? {
+                continue;
+            }
 
+            let received = match &mut self.compression {
+                Some(Compression { frames, .. }) => {
+                    frames.reserve(READ_BUFFER_BYTES);
+                    frames
+                }
+                None => &mut self.buffer,
+            };
             let now = Instant::now();
             let since = *self.waiting_since.get_or_insert(now);
             let deadline = (since + idle_timeout).max(now + READ_GRACE_PERIOD.min(idle_timeout));
-            let read = timeout_at(deadline, self.stream.read_buf(&mut self.buffer)).await;
+            let read = timeout_at(deadline, self.stream.read_buf(received)).await;
             match read {
                 Ok(Ok(0)) => return Err(ReplicationError::lost("the source closed the connection")),
                 Ok(Ok(_)) => self.waiting_since = Some(Instant::now()),
@@ -257,6 +291,9 @@ impl PacketStream {
             }
         }
 
+        if let Some(compression) = &mut self.compression {
+            out = compression.protocol.encode(&out);
+        }
         match timeout_at(Instant::now() + timeout, self.stream.send(&out)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(e)) => Err(ReplicationError::lost(format!("lost the connection to the source: {e}"))),

@@ -29,6 +29,8 @@ struct ProgressState {
     snapshot: String,
     /// The reason why the load is throttled, or an empty text.
     throttled: String,
+    /// The hint about a network link that limits the load, or an empty text.
+    slow_link: String,
     /// The rows that this attempt has read for tables that were since emptied or dropped.
     discarded_rows: u64,
     tables: Vec<TableCounters>,
@@ -58,6 +60,11 @@ impl Progress {
     /// Sets the reason why the load is throttled. An empty text means that it is not.
     pub fn set_throttled(&self, reason: &str) {
         reason.clone_into(&mut self.inner.lock().throttled);
+    }
+
+    /// Sets the hint about a network link that limits the load, and returns whether it has changed.
+    pub fn set_slow_link(&self, hint: &str) -> bool {
+        std::mem::replace(&mut self.inner.lock().slow_link, hint.to_owned()) != hint
     }
 
     /// Removes a table and its rows from the reports.
@@ -147,8 +154,12 @@ impl Progress {
             .as_ref()
             .map(|table| format!("; building the secondary indexes of {table}"));
         let snapshot = inner.snapshot.clone() + &indexing.unwrap_or_default();
-        let mut report =
-            LoadProgress { snapshot, throttled: inner.throttled.clone(), ..LoadProgress::default() };
+        let mut report = LoadProgress {
+            snapshot,
+            throttled: inner.throttled.clone(),
+            slow_link: inner.slow_link.clone(),
+            ..LoadProgress::default()
+        };
 
         let began = inner.tables.iter().find_map(|t| t.started_at);
         let elapsed = began.map(|at| at.elapsed()).unwrap_or_default();

@@ -134,6 +134,23 @@ impl<'a> ApplyState<'a> {
         Ok(())
     }
 
+    /// Works like [`Self::wait_for_concurrent_ddl`] before the next DDL statement is planned, so that both statements can
+    /// share a commit.
+    pub(crate) async fn wait_for_previous_ddl(&mut self) -> Result<(), Failure> {
+        if self.has_concurrent_ddl() && self.may_share_ddl_commits() {
+            self.batcher.flush().await?;
+            let _wait = self.begin_ddl_wait();
+            self.target.wait_for_previous_ddl().await?;
+        }
+        self.wait_for_concurrent_ddl().await
+    }
+
+    /// Returns whether nobody else relies on the moment at which the records of DDL are committed, as other sources,
+    /// other shards and a load do.
+    pub(crate) fn may_share_ddl_commits(&self) -> bool {
+        self.catalog().others.is_empty() && !self.catalog().merges_shards && !self.is_loading
+    }
+
     /// Puts the new definitions of the concurrent DDL statement into effect if the target has finished it.
     pub(crate) async fn poll_concurrent_ddl(&mut self) -> Result<(), Failure> {
         if !self.has_concurrent_ddl() || self.target.is_ddl_running() {
@@ -148,10 +165,15 @@ impl<'a> ApplyState<'a> {
     /// Writes a checkpoint with the definitions from before and after a DDL statement. After a crash, the executed
     /// set decides which of the two are valid.
     pub(crate) async fn record_ddl_intent(&mut self, pending: &PendingDdl) -> Result<(), Failure> {
+        self.stage_pending_definitions(pending).await;
+        self.checkpoint.write().await
+    }
+
+    /// Queues the definitions of [`Self::record_ddl_intent`] for the next checkpoint.
+    pub(crate) async fn stage_pending_definitions(&mut self, pending: &PendingDdl) {
         let mut stored = self.tables.to_stored();
         stored.pending = Some(pending.clone());
         self.checkpoint.store_definitions(stored).await;
-        self.checkpoint.write().await
     }
 
     /// Marks the changes that others have made to the tables of `steps`, before the steps hide them.

@@ -131,6 +131,16 @@ impl<'a> SyncTarget<'a> {
         self.attachment.wait_for_ddl().await.map_err(|e| self.convert_error(&e))
     }
 
+    /// Waits for the concurrent DDL statement, whose done record may then share a commit with the next statement.
+    pub(crate) async fn wait_for_previous_ddl(&self) -> Result<(), Failure> {
+        self.attachment.wait_for_previous_ddl().await.map_err(|e| self.convert_error(&e))
+    }
+
+    /// Commits the done record that [`Self::wait_for_previous_ddl`] has postponed, unless it is committed.
+    pub(crate) async fn record_postponed_ddl(&self) -> Result<(), Failure> {
+        self.attachment.record_postponed_ddl().await.map_err(|e| self.convert_error(&e))
+    }
+
     /// Adds a transaction to the executed set without applying it.
     pub(crate) async fn skip_transaction(&self, txn: &TxnId) -> Result<(), Failure> {
         self.attachment.skip(txn).await.map_err(|e| self.convert_error(&e))
@@ -147,8 +157,17 @@ impl<'a> SyncTarget<'a> {
         self.attachment.advance_position(position)
     }
 
-    pub(crate) async fn write_checkpoint(&self, update: CheckpointUpdate) -> Result<(), Failure> {
-        self.attachment.checkpoint(update).await.map_err(|e| self.convert_error(&e))
+    /// Writes a checkpoint, together with the intent of `next_step` if there is one.
+    pub(crate) async fn write_checkpoint(
+        &self,
+        update: CheckpointUpdate,
+        next_step: Option<&DdlStep>,
+    ) -> Result<(), Failure> {
+        let written = match next_step {
+            Some(step) => Box::pin(self.attachment.checkpoint_before_ddl(update, step)).await,
+            None => self.attachment.checkpoint(update).await,
+        };
+        written.map_err(|e| self.convert_error(&e))
     }
 }
 

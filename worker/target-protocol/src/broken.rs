@@ -31,6 +31,8 @@ pub struct Broken {
     pub ddl_missing: bool,
     /// A DDL statement runs without an intent record.
     pub no_intent: bool,
+    /// Rows are sent while the done record of a DDL statement is postponed.
+    pub rows_before_done: bool,
     /// A takeover silently recreates a deleted lane row.
     pub roster_ignored: bool,
     /// A request continues as if its BEGIN had failed, so each statement commits separately.

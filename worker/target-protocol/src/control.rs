@@ -17,21 +17,22 @@ use crate::{
 
 impl Shared {
     /// Commits the statements that `fill` adds in one fenced transaction on the control lane, and records the
-    /// `applied` transactions in that lane's `done` column.
+    /// `applied` transactions in that lane's `done` column. The request also carries a postponed done record.
     pub(crate) async fn send_control_request(
         &self,
         control: &mut ControlLane,
         applied: &[&TxnId],
         fill: impl FnOnce(&mut Request),
     ) -> Result<(), TargetError> {
-        let (low, done) = {
+        let (low, done, postponed) = {
             let state = self.state();
+            let postponed = state.postponed_done.clone();
             let mut done = state.control_done.clone();
             done.set.prune(&state.checkpointed);
-            for txn in applied {
+            for txn in applied.iter().copied().chain(postponed.iter().flat_map(|record| &record.txn)) {
                 done.set.insert(txn)?;
             }
-            (state.tracker.low().to_string(), done)
+            (state.tracker.low().to_string(), done, postponed)
         };
 
         let done_text = done.text();
@@ -47,6 +48,9 @@ impl Shared {
         };
 
         let mut request = Request::begin(&self.spec, &self.names, swap);
+        if let Some(record) = &postponed {
+            self.add_done_record(&mut request, record);
+        }
         fill(&mut request);
         let request = request.commit();
         self.send(&mut control.link, &request).await?;
@@ -54,6 +58,10 @@ impl Shared {
         control.seq += 1;
         self.spec.witness.record(MAIN_STREAM, CONTROL_LANE, control.seq);
         self.state().control_done = done;
+        if postponed.is_some() {
+            self.state().postponed_done = None;
+            hold(Failpoint::AfterDone);
+        }
         Ok(())
     }
 
@@ -63,15 +71,17 @@ impl Shared {
         if self.spec.stream != MAIN_STREAM || self.state().generation == 0 {
             return Ok(());
         }
-        self.with_control_lane(async |shared, control| shared.write_checkpoint(control, update).await).await
+        self.with_control_lane(async |shared, control| shared.write_checkpoint(control, update, &[]).await)
+            .await
     }
 
     /// Stores the executed set and `update`, and deletes the DDL records and surplus lane rows that the
-    /// checkpoint covers. Sends nothing if nothing has changed.
-    async fn write_checkpoint(
+    /// checkpoint covers. Sends nothing if nothing has changed, unless there are statements of an `intent`.
+    pub(crate) async fn write_checkpoint(
         &self,
         control: &mut ControlLane,
         update: CheckpointUpdate,
+        intent: &[Vec<u8>],
     ) -> Result<(), TargetError> {
         let (executed, covered, has_surplus_lanes) = {
             let state = self.state();
@@ -80,6 +90,7 @@ impl Shared {
                 state.ddl_done.iter().filter(|(txn, _)| executed.contains(txn)).cloned().collect();
 
             if update.is_empty()
+                && intent.is_empty()
                 && covered.is_empty()
                 && !state.has_surplus_lanes
                 && executed == state.checkpointed
@@ -150,6 +161,9 @@ impl Shared {
                     )
                     .as_bytes(),
                 );
+            }
+            for statement in intent {
+                request.record(statement);
             }
         })
         .await?;

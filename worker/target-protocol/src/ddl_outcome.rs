@@ -1,5 +1,7 @@
 //! Determines whether an unfinished DDL statement has run, by comparing definitions.
 
+use dm_dial::error_number::{ER_BAD_DB_ERROR, ER_NO_SUCH_TABLE};
+
 use crate::ddl::{DdlClass, DdlDecision, DdlObject, DdlRecord};
 use crate::error::TargetError;
 use crate::link::Link;
@@ -8,7 +10,7 @@ use crate::shared::Shared;
 
 impl Shared {
     /// Returns the `SHOW CREATE` text of `object` without its AUTO_INCREMENT counter, or `None` if the object
-    /// does not exist. Existence is checked first, because an error would close the connection.
+    /// does not exist, or is not visible to the account.
     pub(crate) async fn read_definition(
         &self,
         link: &mut Link,
@@ -30,11 +32,17 @@ impl Shared {
             ),
         };
 
-        if link.first::<u8>(&exists, timeout).await?.is_none() {
-            return Ok(None);
-        }
+        let tolerated_errors = std::mem::replace(&mut link.tolerates_errors, true);
+        let shown = link.first::<mysql_async::Row>(&show, timeout).await;
+        link.tolerates_errors = tolerated_errors;
 
-        let row: Option<mysql_async::Row> = link.first(&show, timeout).await?;
+        let row = match shown {
+            Err(TargetError::Sql { code: ER_NO_SUCH_TABLE | ER_BAD_DB_ERROR, .. }) => return Ok(None),
+            Err(TargetError::Sql { .. }) if link.first::<u8>(&exists, timeout).await?.is_none() => {
+                return Ok(None);
+            }
+            shown => shown?,
+        };
         let text = row.and_then(|mut row| row.take_opt::<Vec<u8>, usize>(1)?.ok());
         match text {
             Some(text) => Ok(Some(strip_auto_increment(&String::from_utf8_lossy(&text)))),

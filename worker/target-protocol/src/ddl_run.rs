@@ -12,14 +12,12 @@ use crate::{
     ddl_pool::PooledDdl,
     error::TargetError,
     link::{Link, RequestError},
-    literal::{self, quote_identifier, text_literal},
-    meta_rows::{definitions_text, origins_marker_sql, session_text},
-    names::CONTROL_LANE,
+    literal::{quote_identifier, text_literal},
+    meta_rows::session_text,
     profile::DdlTracking,
     request::Request,
     session,
     shared::{ControlLane, Shared},
-    spec::MAIN_STREAM,
     txn::TxnId,
 };
 
@@ -46,14 +44,75 @@ impl Shared {
         self.with_ddl_link(async |shared, link| shared.run_with_intent(link, step, layout).await).await
     }
 
-    /// Stores an intent record with the current definitions, executes `step` on `link` and marks the record
-    /// as done. The last step adds its transaction to the executed set.
+    /// Executes `step` on `link` between its intent record and its done record. The last step adds its transaction to
+    /// the executed set.
     async fn run_with_intent(
         &self,
         link: &mut Link,
         step: DdlStep,
         layout: DdlLayout<'_>,
     ) -> Result<(), TargetError> {
+        let stored_intent = self.state().stored_intent.take();
+        let record = match stored_intent {
+            None => self.store_intent(link, step).await?,
+            Some(record) if record.txn == step.txn && record.sql == step.sql => record,
+            Some(record) => {
+                let message = format!("another statement has followed the intent of {}", record.txn_text);
+                return Err(TargetError::Misuse { message });
+            }
+        };
+
+        if let Err(error) = self.run_statement(link, &record, layout).await {
+            if error.is_permanent_rejection() {
+                self.record_rejection(&record).await?;
+            }
+            return Err(error);
+        }
+        hold(Failpoint::AfterStatement);
+
+        if self.postpone_done(&record)? {
+            return self.restore_session(link, &record).await;
+        }
+        let (done, restored) =
+            tokio::join!(self.record_ddl_done(&record), self.restore_session(link, &record));
+        done?;
+        hold(Failpoint::AfterDone);
+        restored?;
+
+        if record.last
+            && let Some(txn) = record.txn
+        {
+            self.state().add_applied(txn)?;
+        }
+        Ok(())
+    }
+
+    /// Leaves the done record to the next control request if another statement is waiting. Returns whether it has.
+    fn postpone_done(&self, record: &DdlRecord) -> Result<bool, TargetError> {
+        let mut state = self.state();
+        // A batch in flight could commit a watermark that includes the transaction. A crash must also be able to
+        // find out that the statement has run.
+        let may_postpone = state.expects_ddl
+            && state.in_flight == 0
+            && record.last
+            && record.class == DdlClass::Decidable
+            && record.jobs.is_none()
+            && !self.spec.breaks_ddl_set();
+        let Some(txn) = &record.txn else { return Ok(false) };
+        if may_postpone {
+            state.add_applied(txn.clone())?;
+            state.ddl_done.push((txn.clone(), record.txn_text.clone()));
+            state.postponed_done = Some(record.clone());
+        }
+        Ok(may_postpone)
+    }
+
+    /// Returns the record for `step`, with the current definitions of its objects.
+    pub(crate) async fn build_record(
+        &self,
+        link: &mut Link,
+        step: DdlStep,
+    ) -> Result<DdlRecord, TargetError> {
         let txn_text = match &step.txn {
             Some(txn) => txn.to_string(),
             // DDL of the load has no transaction. This id is unique, because storing the intent increments
@@ -74,7 +133,7 @@ impl Shared {
                 Some(DdlJobs::new(&self.spec, &step.sql).bind_to_connection(link, &self.spec).await?)
             }
         };
-        let record = DdlRecord {
+        Ok(DdlRecord {
             txn_text,
             txn: step.txn,
             ordinal: step.ordinal,
@@ -86,61 +145,32 @@ impl Shared {
             before,
             done: false,
             jobs,
-        };
-
-        let intent = self.intent_sql(&record);
-        let origins = record.txn.as_ref().and_then(|txn| self.state().ddl_origins.get(txn).cloned());
-        let origins = origins.unwrap_or_default();
-        hold(Failpoint::BeforeIntent);
-        // Session settings have no lasting effect, so they are sent concurrently with the records.
-        let (stored, session_set) =
-            tokio::join!(self.store_intent(&intent, &origins), self.set_session(link, &record));
-        stored?;
-        hold(Failpoint::AfterIntent);
-        session_set?;
-
-        if let Err(error) = self.run_statement(link, &record, layout).await {
-            if error.is_permanent_rejection() {
-                self.record_rejection(&record).await?;
-            }
-            return Err(error);
-        }
-        hold(Failpoint::AfterStatement);
-
-        let (done, restored) =
-            tokio::join!(self.record_ddl_done(&record), self.restore_session(link, &record));
-        done?;
-        hold(Failpoint::AfterDone);
-        restored?;
-
-        if record.last
-            && let Some(txn) = record.txn
-        {
-            let mut state = self.state();
-            let number = state.tracker.push(vec![txn], None)?;
-            state.tracker.ack(number)?;
-            state.stats.transactions += 1;
-        }
-        Ok(())
+        })
     }
 
-    /// Commits `intent`, the INSERT that announces a DDL statement, on the control lane. The same transaction
-    /// writes `origins` (see [`crate::Batch::origins`]) to the target's binlog.
-    async fn store_intent(&self, intent: &[u8], origins: &[u8]) -> Result<(), TargetError> {
-        if self.spec.breaks_intent() {
-            return Ok(());
-        }
-        self.with_control_lane(async |shared, control| {
-            let marker = origins_marker_sql(&shared.spec, &shared.names, CONTROL_LANE, control.seq, origins);
+    /// Commits the intent of `step` on the control lane, and sets up the session of `link` for it.
+    async fn store_intent(&self, link: &mut Link, step: DdlStep) -> Result<DdlRecord, TargetError> {
+        let record = self.build_record(link, step).await?;
+        let storing = self.with_control_lane(async |shared, control| {
+            let statements = shared.intent_statements(&record, control.seq);
+            if statements.is_empty() {
+                return Ok(());
+            }
             let fill = |request: &mut Request| {
-                request.record(intent);
-                if let Some(marker) = &marker {
-                    request.record(marker);
+                for sql in &statements {
+                    request.record(sql);
                 }
             };
             shared.send_control_request(control, &[], fill).await
-        })
-        .await
+        });
+
+        hold(Failpoint::BeforeIntent);
+        // Session settings have no lasting effect, so they are sent concurrently with the records.
+        let (stored, session_set) = tokio::join!(storing, self.set_session(link, &record));
+        stored?;
+        hold(Failpoint::AfterIntent);
+        session_set?;
+        Ok(record)
     }
 
     /// Makes the intent of a rejected statement repeatable, because the statement is known not to have run.
@@ -202,11 +232,7 @@ impl Shared {
         self.send_control_request(control, &[txn], |_| {}).await?;
         hold(Failpoint::AfterSkip);
 
-        let mut state = self.state();
-        let number = state.tracker.push(vec![txn.clone()], None)?;
-        state.tracker.ack(number)?;
-        state.stats.transactions += 1;
-        Ok(())
+        self.state().add_applied(txn.clone())
     }
 
     /// Deletes the intent record of an unfinished DDL statement without marking its transaction as applied.
@@ -380,69 +406,6 @@ impl Shared {
                 }
             }
         }
-    }
-
-    /// Marks the intent record as done, or deletes it for DDL of the load. The last statement also records
-    /// its transaction as applied.
-    async fn record_ddl_done(&self, record: &DdlRecord) -> Result<(), TargetError> {
-        let intent = self.intent_condition(record);
-        let mut applied = Vec::new();
-        if record.last && !self.spec.breaks_ddl_set() {
-            applied.extend(&record.txn);
-        }
-        let sql = if record.txn.is_some() {
-            format!("UPDATE {} SET `state` = 'done' WHERE {intent}", self.names.ddl)
-        } else {
-            format!("DELETE FROM {} WHERE {intent}", self.names.ddl)
-        };
-        let records = if self.spec.breaks_intent() { 0 } else { 1 };
-
-        self.with_control_lane(async |shared, control| {
-            shared
-                .send_control_request(control, &applied, |request| {
-                    request.record_exactly(sql.as_bytes(), records)
-                })
-                .await
-        })
-        .await?;
-
-        if let Some(txn) = &record.txn {
-            self.state().ddl_done.push((txn.clone(), record.txn_text.clone()));
-        }
-        Ok(())
-    }
-
-    /// Returns the WHERE condition that matches the row of `record` while its state is `intent`.
-    fn intent_condition(&self, record: &DdlRecord) -> String {
-        format!(
-            "`source_id` = {} AND `stream` = {MAIN_STREAM} AND `txn` = {} AND `ordinal` = {} AND `state` = 'intent'",
-            text_literal(&self.spec.source_id),
-            text_literal(&record.txn_text),
-            record.ordinal
-        )
-    }
-
-    /// Returns the INSERT that stores `record` in state `intent`.
-    fn intent_sql(&self, record: &DdlRecord) -> Vec<u8> {
-        let mut sql = format!(
-            "INSERT INTO {} (`source_id`, `stream`, `txn`, `ordinal`, `last`, `hash`, `class`, `state`, `sql_text`, \
-             `session`, `definitions`) VALUES ({}, {MAIN_STREAM}, {}, {}, {}, {}, '{}', 'intent', ",
-            self.names.ddl,
-            text_literal(&self.spec.source_id),
-            text_literal(&record.txn_text),
-            record.ordinal,
-            u8::from(record.last),
-            record.hash,
-            record.class.as_str(),
-        )
-        .into_bytes();
-        literal::blob(&mut sql, &record.sql);
-        sql.extend_from_slice(b", ");
-        literal::text(&mut sql, &session_text(record));
-        sql.extend_from_slice(b", ");
-        literal::text(&mut sql, &definitions_text(&record.before));
-        sql.push(b')');
-        sql
     }
 }
 

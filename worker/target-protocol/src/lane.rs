@@ -44,6 +44,8 @@ pub(crate) struct Lane {
     pub(crate) seq: u64,
     /// The commits that the target had when this lane last committed.
     pub(crate) checked: LaneSeqs,
+    /// The session's `sql_log_bin`.
+    pub(crate) writes_binlog: bool,
 }
 
 impl Lane {
@@ -97,9 +99,21 @@ impl Lane {
         }
     }
 
+    /// Sets `sql_log_bin` for a batch. A transaction cannot change it, so it needs a request of its own.
+    async fn select_binlog(&mut self, shared: &Shared, batch: &Batch) -> Result<(), TargetError> {
+        let is_logged = batch.chunk.is_none() || !shared.state().skips_binlog_of_chunks;
+        if self.writes_binlog != is_logged {
+            let sql = format!("SET sql_log_bin = {}", u8::from(is_logged));
+            self.link.execute(sql.as_bytes(), shared.spec.limits.statement).await?;
+            self.writes_binlog = is_logged;
+        }
+        Ok(())
+    }
+
     /// Waits for the batch's dependencies, then commits its rows and their progress record in one fenced
     /// transaction.
     async fn apply(&mut self, shared: &Shared, mut work: QueuedBatch) -> Result<(), TargetError> {
+        self.select_binlog(shared, &work.batch).await?;
         if work.batch.independent_statements.is_none() {
             self.wait_for_dependencies(shared, &work, std::future::pending::<()>()).await?;
         }

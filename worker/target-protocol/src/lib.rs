@@ -12,6 +12,7 @@ mod ddl;
 mod ddl_jobs;
 mod ddl_outcome;
 mod ddl_pool;
+mod ddl_records;
 mod ddl_run;
 mod definitions;
 mod diff;

@@ -341,6 +341,7 @@ async fn connect(address: &TargetAddress, statements: &[String]) -> mysql_async:
         .tcp_port(address.port)
         .user(Some(address.user.clone()))
         .enable_cleartext_plugin(address.allows_cleartext)
+        .compression(address.compress.then(mysql_async::Compression::default))
         .prefer_socket(false)
         .tcp_nodelay(true)
         .tcp_keepalive(Some(Duration::from_secs(5)))

@@ -14,7 +14,10 @@ use crate::{
     names::{CONTROL_LANE, MetaNames, stream_of},
     results::ResultSets,
     resume::CheckpointRow,
-    spec::{DAMAGE_ROW, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, SEAL_ROW, TRANSFORM_ROW, TargetSpec},
+    spec::{
+        DAMAGE_ROW, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, SEAL_ROW, TRANSFORM_ROW, TargetSpec,
+        UNLOGGED_COPY_ROW,
+    },
     txn::{TxnId, TxnIdMode},
 };
 
@@ -62,6 +65,7 @@ pub(crate) struct StoredMeta {
     pub(crate) damage: Option<Vec<u8>>,
     pub(crate) is_sealed: bool,
     pub(crate) transform: Option<Vec<u8>>,
+    pub(crate) server_of_unlogged_copy: Option<String>,
     pub(crate) ddl: Vec<DdlRecord>,
     pub(crate) load: Option<LoadState>,
 }
@@ -90,6 +94,7 @@ impl StoredMeta {
             extra_row(DAMAGE_ROW),
             extra_row(SEAL_ROW),
             extra_row(TRANSFORM_ROW),
+            extra_row(UNLOGGED_COPY_ROW),
             format!(
                 "SELECT `txn`, `ordinal`, `last`, `hash`, `class`, `state`, `sql_text`, `session`, `definitions` FROM {} \
                  WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} ORDER BY `txn`, `ordinal`",
@@ -122,6 +127,7 @@ impl StoredMeta {
             damage: results.first()?,
             is_sealed: results.first::<Row>()?.is_some(),
             transform: results.first()?,
+            server_of_unlogged_copy: results.first()?,
             ddl: results
                 .rows()?
                 .into_iter()

@@ -32,7 +32,7 @@ const SETTINGS: [(&str, u8); 4] = [
     ("tidb_stats_load_sync_wait", 0),
     ("allow_auto_random_explicit_insert", 1),
 ];
-/// MariaDB logs a statement's text together with its rows, which doubles the binlog of a load. Some versions
+/// MariaDB logs a statement's text together with its rows, which doubles the binlog. Some versions
 /// require a privilege to disable that.
 const NO_ANNOTATIONS: &str = "SET SESSION autocommit = 1 /*M! , SESSION binlog_annotate_row_events = 0 */";
 /// With MySQL's default of 1 MiB, an index build merges many small sorted runs. More than 16 MiB gains little.
@@ -247,7 +247,7 @@ impl Probe {
         } else {
             "SELECT NAME FROM information_schema.INNODB_TABLESPACES_BRIEF WHERE NAME NOT LIKE '%/%'"
         };
-        let load_setting = if tidb {
+        let tuning_setting = if tidb {
             None
         } else if profile.mariadb {
             Some(NO_ANNOTATIONS)
@@ -270,7 +270,7 @@ impl Probe {
             // Since MariaDB 10.10, a collation can apply to several character sets, and only this table has
             // the full names.
             "SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY",
-            load_setting.unwrap_or("DO 0"),
+            tuning_setting.unwrap_or("DO 0"),
             &format!("SELECT {vector_function}('[1]') IS NOT NULL"),
         ];
         let [collations, tablespaces, explicit, full_names, tuned, vectors] =
@@ -287,7 +287,7 @@ impl Probe {
         };
         profile.collations = convert_rows(collations)?;
         if if_supported(tuned)?.is_some() {
-            profile.load_settings.extend(load_setting.map(str::to_owned));
+            profile.tuning_settings.extend(tuning_setting.map(str::to_owned));
         }
         profile.vectors = is_true(vectors)?;
         Ok((profile, is_true(table)?))

@@ -100,8 +100,8 @@ pub struct Profile {
     pub local_infile: bool,
     /// `LOAD DATA`, unlike INSERT, holds the table's AUTO-INC lock while it runs.
     pub load_data_locks: bool,
-    /// Statements that load sessions need in addition to [`Self::settings`].
-    pub load_settings: Vec<String>,
+    /// Statements that only save the target time, and that the account may run.
+    pub tuning_settings: Vec<String>,
     /// Set if the server compares the keys of each transaction with a history of this many keys, to log the
     /// transaction's dependencies. It does not add the keys of a larger transaction to the history.
     pub writeset_history: Option<u64>,
@@ -156,7 +156,7 @@ impl Default for Profile {
             load_data: Some(false),
             local_infile: false,
             load_data_locks: false,
-            load_settings: Vec::new(),
+            tuning_settings: Vec::new(),
             writeset_history: None,
             buffer_pool_pages: None,
             transaction_size_limit: None,

@@ -415,6 +415,7 @@ mod tests {
             password: "".into(),
             tls: None,
             allows_cleartext: false,
+            compress: false,
             session: Vec::new(),
         };
         let spec =

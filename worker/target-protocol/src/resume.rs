@@ -58,6 +58,8 @@ pub struct ResumeState {
     pub is_sealed: bool,
     /// The rules that [`crate::Attachment::store_transform`] had stored before the takeover.
     pub transform: Option<Vec<u8>>,
+    /// The server that [`crate::Attachment::record_unlogged_copy`] has stored.
+    pub server_of_unlogged_copy: Option<String>,
     /// Whether the target has lost commits that [`crate::TargetSpec::witness`] has seen.
     pub has_lost_commits: bool,
     /// The DDL whose outcome is unknown. The caller must first pass it to [`crate::Attachment::resolve_ddl`].

@@ -39,11 +39,8 @@ pub fn writer_mark(task: &str) -> u64 {
 
 /// Returns [`session_statements`] plus the settings that the target's profile requires.
 pub(crate) fn writer_settings(spec: &TargetSpec) -> Vec<String> {
-    let mut settings = Vec::new();
-    // The load's settings only save time, so the user's variables override them.
-    if spec.loads {
-        settings.extend_from_slice(&spec.profile.load_settings);
-    }
+    // These settings only save time, so the user's variables override them.
+    let mut settings = spec.profile.tuning_settings.clone();
     settings.extend(session_statements(&spec.address, spec.foreign_key_checks));
     settings.push(format!("SET {WRITER_VARIABLE} = {}", writer_mark(&spec.task)));
     settings.extend_from_slice(&spec.profile.settings);

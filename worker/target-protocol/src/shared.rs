@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     conflict_detector::{BatchRef, ConflictDetector},
+    ddl::DdlRecord,
     error::{ConnectionRole, ErrorContext, Operation, TargetError},
     executed::ExecutedSet,
     lane_progress::LaneProgress,
@@ -70,6 +71,12 @@ pub(crate) struct State {
     pub(crate) ddl_tables: Vec<u64>,
     /// The marker of origins for each DDL transaction that is not applied yet.
     pub(crate) ddl_origins: HashMap<TxnId, Vec<u8>>,
+    /// The caller is waiting for the concurrent DDL in order to run another.
+    pub(crate) expects_ddl: bool,
+    /// The executed statement whose done record the next control request has to carry.
+    pub(crate) postponed_done: Option<DdlRecord>,
+    /// The next statement, if a checkpoint has stored its intent and its session is set up.
+    pub(crate) stored_intent: Option<DdlRecord>,
     /// A DDL statement with an unknown outcome must be resolved first.
     pub(crate) has_unfinished_ddl: bool,
     /// The transactions of the request that the target rejected.
@@ -80,11 +87,23 @@ pub(crate) struct State {
     pub(crate) rejected_statement: usize,
     /// The number of index builds that were sent on their own connections, and have had no response.
     pub(crate) index_builds: usize,
+    /// Whether the batches of load chunks are written with `sql_log_bin = 0`.
+    pub(crate) skips_binlog_of_chunks: bool,
     /// The load has finished, and this attachment's lane rows are deleted.
     pub(crate) load_finished: bool,
     pub(crate) in_flight: u64,
     pub(crate) stats: TargetStats,
     pub(crate) times: ExecutionTimes,
+}
+
+impl State {
+    /// Adds a transaction that no batch has applied to the executed set.
+    pub(crate) fn add_applied(&mut self, txn: TxnId) -> Result<(), TargetError> {
+        let number = self.tracker.push(vec![txn], None)?;
+        self.tracker.ack(number)?;
+        self.stats.transactions += 1;
+        Ok(())
+    }
 }
 
 /// The connection of lane -1.

@@ -20,6 +20,8 @@ pub(crate) const DAMAGE_ROW: u32 = 1003;
 pub const SEAL_ROW: u32 = 1004;
 /// The checkpoint row that holds the rules by which the target's tables differ from the source's.
 pub const TRANSFORM_ROW: u32 = 1005;
+/// The checkpoint row that identifies the server which has received rows without writing them to its binlog.
+pub(crate) const UNLOGGED_COPY_ROW: u32 = 1006;
 
 /// Where the target is and how to log in.
 #[derive(Clone)]
@@ -36,6 +38,8 @@ pub struct TargetAddress {
     pub tls: Option<dm_dial::Tls>,
     /// Whether the server may request the password in cleartext, over TLS or a Unix socket.
     pub allows_cleartext: bool,
+    /// Whether the connections use the compressed protocol.
+    pub compress: bool,
     /// Session variables of the task's `target-database.session`, set before ours.
     pub session: Vec<(String, String)>,
     /// The connections to this address record their requests here.
@@ -199,6 +203,10 @@ impl TargetSpec {
 
     pub(crate) fn breaks_intent(&self) -> bool {
         self.switches().no_intent
+    }
+
+    pub(crate) fn breaks_done_order(&self) -> bool {
+        self.switches().rows_before_done
     }
 
     pub(crate) fn breaks_roster(&self) -> bool {

@@ -19,6 +19,8 @@ const BUILD_INTERVAL: Duration = Duration::from_millis(700);
 pub struct ExtraConnections {
     /// Set if the workers build indexes and read ahead.
     pub is_enabled: bool,
+    /// Set if some transactions of the sources are DDL.
+    pub replicates_ddl: bool,
     /// The negative control, in which the target reports the locks of the builds as free.
     pub hides_builds: bool,
     pub hidden_locks: BTreeSet<String>,

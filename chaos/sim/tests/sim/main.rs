@@ -13,6 +13,7 @@
 //! sets the number of seeds (12 by default), and `RAFT_DM_SIM_FROM` the first seed. `replay` reads
 //! `RAFT_DM_SIM_SEED`, `RAFT_DM_SIM_SWITCH` and `RAFT_DM_SIM_LOG` (a level such as `info`).
 mod cutover;
+mod ddl;
 mod extra_connections;
 mod hosts;
 mod load_rounds;
@@ -148,6 +149,11 @@ fn a_snapshot_that_loses_a_field_is_caught() {
 #[test]
 fn a_position_committed_before_its_rows_is_caught() {
     assert_caught(Switch::PositionFirst, 20, &["has no row"]);
+}
+
+#[test]
+fn rows_that_overtake_a_postponed_done_record_are_caught() {
+    assert_caught(Switch::RowsBeforeDone, 20, &["still has its intent"]);
 }
 
 #[test]

@@ -138,6 +138,7 @@ impl Oracle {
                 return Err(format!("transaction {} of {source} was applied twice", number(row, "n")));
             }
         }
+        let intents = crate::ddl::open_intents(&database);
         for (source, txns) in &sources().txn_ids {
             let name = source.clone().into_bytes();
             let without_row: Vec<_> =
@@ -155,6 +156,10 @@ impl Oracle {
                     continue;
                 }
                 let set = ExecutedSet::parse(text).map_err(|e| format!("an unreadable set: {e}"))?;
+                // A takeover would decide on such a statement from definitions that later changes may have altered.
+                if let Some(txn) = intents.iter().find(|txn| set.contains_text(txn)) {
+                    return Err(format!("transaction {txn} counts as applied and still has its intent"));
+                }
                 if let Some((n, _)) = without_row.iter().find(|(_, txn)| set.contains(txn)) {
                     return Err(format!("transaction {n} of {source} counts as applied and has no row"));
                 }

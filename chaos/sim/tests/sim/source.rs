@@ -28,6 +28,7 @@ use tokio::{
 };
 
 use crate::{
+    ddl,
     extra_connections::build_indexes,
     net::{self, Listener, Stream},
 };
@@ -60,6 +61,7 @@ impl Sources {
     pub fn commit(&mut self, source: &str, key: Option<u64>) {
         let names = self.txn_ids.entry(source.to_owned()).or_default();
         names.push(txn(source, names.len() as u64 + 1));
+        let key = if ddl::is_ddl(names.len() as u64) { None } else { key };
         self.committed.entry(source.to_owned()).or_default().push(key);
         self.on_commit.notify_waiters();
     }
@@ -168,9 +170,8 @@ impl Unit for SimulatedSync {
         let failed = |e: &dm_target::TargetError| {
             target_failure(&context.process, &context.task, &context.source_id, e)
         };
-        if let Some(build) = &resume.unfinished_ddl {
-            // A build that gets no connection of its own has an intent record, which the load discards too.
-            attachment.forget_ddl(build).await.map_err(|e| failed(&e))?;
+        if let Some(record) = &resume.unfinished_ddl {
+            ddl::recover(&attachment, record).await.map_err(|e| failed(&e))?;
         }
         if resume.checkpoint.is_none() {
             let start = StartPoint {
@@ -184,7 +185,8 @@ impl Unit for SimulatedSync {
             };
             attachment.begin(start).await.map_err(|e| failed(&e))?;
         }
-        let streaming = stream(&context.source_id, &attachment, &resume.executed, &failed);
+        let executed = attachment.executed();
+        let streaming = stream(&context.source_id, &attachment, &executed, &failed);
         let checkpointing = async {
             loop {
                 tokio::time::sleep(Duration::from_secs(1)).await;
@@ -229,7 +231,19 @@ async fn stream(
     loop {
         let [n, key, before] = read(&mut stream).await.map_err(lost)?;
         if n > 0 && !executed.contains(&txn(source, n)) {
-            append_transaction(source, [n, key, before], &mut batch);
+            if ddl::is_ddl(n) {
+                if !batch.txns.is_empty() {
+                    attachment.submit(std::mem::take(&mut batch)).await.map_err(|e| failed(&e))?;
+                }
+                attachment.wait_for_previous_ddl().await.map_err(|e| failed(&e))?;
+                ddl::apply(attachment, source, n, txn(source, n)).await.map_err(|e| failed(&e))?;
+            } else {
+                if ddl::is_ddl(n - 1) && n.is_multiple_of(2) {
+                    // Rows can follow a postponed record too, as after a statement that a filter skips.
+                    attachment.wait_for_previous_ddl().await.map_err(|e| failed(&e))?;
+                }
+                append_transaction(source, [n, key, before], &mut batch);
+            }
         }
         // Submit the batch when it is full or a lane is idle.
         if batch.txns.len() >= TRANSACTIONS_PER_BATCH

@@ -13,6 +13,8 @@ pub enum Switch {
     StaleLeaderObeyed,
     SnapshotLosesField,
     PositionFirst,
+    /// Rows are sent while the done record of a DDL statement is postponed.
+    RowsBeforeDone,
     /// A takeover does not find the connections of index builds.
     BuildsIgnored,
     /// The run has no random faults, but the incident that needs this safeguard.
@@ -24,7 +26,7 @@ pub enum Switch {
 }
 
 impl Switch {
-    pub const ALL: [(&'static str, Self); 26] = [
+    pub const ALL: [(&'static str, Self); 27] = [
         ("none", Self::None),
         ("no_epoch", Self::NoEpoch),
         ("no_seq", Self::NoSeq),
@@ -33,6 +35,7 @@ impl Switch {
         ("stale_leader_obeyed", Self::StaleLeaderObeyed),
         ("snapshot_loses_field", Self::SnapshotLosesField),
         ("position_first", Self::PositionFirst),
+        ("rows_before_done", Self::RowsBeforeDone),
         ("builds_ignored", Self::BuildsIgnored),
         ("no_reconnect", Self::Without(Safeguard::Reconnect)),
         ("no_handover", Self::Without(Safeguard::Handover)),

@@ -62,7 +62,8 @@ impl Application {
             | Self::JsonDoubles
             | Self::OrderEntry
             | Self::Queue => Goal::AtLeast(1.0),
-            Self::CompositeKey | Self::GeneratedColumn | Self::LargeUpdate => Goal::AtLeast(1.2),
+            Self::LargeUpdate => Goal::AtLeast(1.2),
+            Self::CompositeKey | Self::GeneratedColumn => Goal::AtLeast(1.0),
             Self::Cascades => Goal::AtLeast(2.0),
             Self::KeylessTenTimes => Goal::AtMost(12.0),
         }

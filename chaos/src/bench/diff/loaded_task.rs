@@ -54,7 +54,7 @@ impl LoadedTask {
     pub(super) async fn load(options: &Options, count: u32, rows: u32, keys: Keys) -> Result<Self> {
         let (from, to) = options.servers.pair();
         println!("{from} to {to}: loading {count} tables of {rows} rows");
-        let setting = Setting { distance: None, default_servers: options.default_servers };
+        let setting = Setting { default_servers: options.default_servers, ..Setting::default() };
         let mut servers = FixtureOptions::between((from, to), 1);
         servers.source.1 = setting.server(from, "2G");
         servers.target.1 = setting.server(to, "2G");

@@ -3,7 +3,7 @@ use anyhow::{Result, ensure};
 use dm_tests::Database;
 use mysql_async::prelude::Queryable;
 
-use super::{Bench, LoadKind, format_conditions, median_run};
+use super::{Bench, Variant, format_conditions, median_run};
 
 /// The least rate of a conversion, as a share of the rate of a plain load.
 const GOAL: f64 = 0.8;
@@ -16,10 +16,10 @@ impl Bench<'_> {
         let mut converting_runs = Vec::new();
         for _ in 0..self.options.repeat.max(1) {
             print!("  plain:");
-            plain_runs.push(self.measure_raft_dm(connections, distance, None, LoadKind::Plain).await?);
+            plain_runs.push(self.measure_raft_dm(connections, distance, None, Variant::Plain).await?);
             print!("  converting:");
             converting_runs
-                .push(self.measure_raft_dm(connections, distance, None, LoadKind::Converting).await?);
+                .push(self.measure_raft_dm(connections, distance, None, Variant::Converting).await?);
         }
 
         let [plain, converting] = [plain_runs, converting_runs]

@@ -3,8 +3,10 @@ mod background_impact;
 mod conversion;
 pub mod impact;
 mod impact_setup;
+mod outfile;
 mod rivals;
 pub(super) mod shape;
+mod variant;
 
 use std::{
     path::PathBuf,
@@ -15,7 +17,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{Cluster, ClusterOptions, Database, Scratch, SourceFile, TaskFile, compare_databases, within};
 use mysql_async::{Conn, prelude::Queryable};
 
-pub use self::{rivals::Rival, shape::Shape};
+pub use self::{rivals::Rival, shape::Shape, variant::Variant};
 use self::{
     rivals::RivalCopy,
     shape::{Table, fill, schemas},
@@ -23,7 +25,7 @@ use self::{
 use super::{
     Servers, median_run, percentile,
     server_usage::{ServerUsage, wait_until_idle},
-    setting::{ServerLink, Setting},
+    setting::{Links, ServerLink, Setting},
     usage::ProcessUsage,
 };
 
@@ -47,8 +49,11 @@ pub struct Options {
     #[arg(long, value_delimiter = ',', default_value = "4", value_parser = clap::value_parser!(u32).range(1..=64))]
     pub connections: Vec<u32>,
     /// The tools to compare with. Pass the flag without a value to compare with none.
-    #[arg(long, value_delimiter = ',', num_args = 0.., default_value = "mydumper,mariadb-dump,prepared-files")]
+    #[arg(long, value_delimiter = ',', num_args = 0.., default_value = "outfile")]
     pub rivals: Vec<Rival>,
+    /// Also measure raft-dm with each of these changes to the default settings.
+    #[arg(long, value_delimiter = ',')]
+    pub variants: Vec<Variant>,
     /// Also measure the programs in this directory, such as those of an earlier release, and print the speed ratio.
     #[arg(long, value_name = "DIR")]
     pub baseline: Option<PathBuf>,
@@ -64,7 +69,7 @@ pub struct Options {
 
 impl Options {
     /// Returns options that copy `shape` at its default size between two MariaDB servers, and compare with
-    /// mydumper.
+    /// [`Rival::Outfile`].
     pub fn for_shape(shape: Shape) -> Self {
         Self {
             shape,
@@ -72,7 +77,8 @@ impl Options {
             tables: None,
             servers: Servers::default(),
             connections: vec![4],
-            rivals: vec![Rival::Mydumper],
+            rivals: vec![Rival::Outfile],
+            variants: Vec::new(),
             baseline: None,
             convert: false,
             repeat: 1,
@@ -131,13 +137,6 @@ pub async fn run(options: &Options) -> Result<LoadResults> {
     Ok(figures)
 }
 
-/// Whether a load keeps the character sets, or converts them to utf8mb4.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum LoadKind {
-    Plain,
-    Converting,
-}
-
 struct Bench<'a> {
     options: &'a Options,
     source: Database,
@@ -156,23 +155,27 @@ impl Bench<'_> {
     /// Measures raft-dm at each distance, the baseline and the rivals in turn. Prints the medians, and adds them to
     /// `figures`.
     async fn measure_in_turn(&self, connections: u32, figures: &mut LoadResults) -> Result<()> {
-        let Options { rivals, baseline, repeat, setting, .. } = self.options;
+        let Options { rivals, variants, baseline, repeat, setting, .. } = self.options;
         let distances = setting.distances();
         let mut our_runs = vec![Vec::new(); distances.len()];
         let mut baseline_runs = vec![Vec::new(); distances.len()];
+        let mut variant_runs = vec![Vec::new(); variants.len()];
         let mut rival_runs = vec![Vec::new(); rivals.len()];
 
         for _ in 0..(*repeat).max(1) {
             for (index, &distance) in distances.iter().enumerate() {
                 our_runs[index]
-                    .push(self.measure_raft_dm(connections, distance, None, LoadKind::Plain).await?);
+                    .push(self.measure_raft_dm(connections, distance, None, Variant::Plain).await?);
                 if baseline.is_some() {
                     print!("  baseline:");
-                    let run = self
-                        .measure_raft_dm(connections, distance, baseline.clone(), LoadKind::Plain)
-                        .await?;
+                    let run =
+                        self.measure_raft_dm(connections, distance, baseline.clone(), Variant::Plain).await?;
                     baseline_runs[index].push(run.time);
                 }
+            }
+            for (runs, &variant) in variant_runs.iter_mut().zip(variants) {
+                print!("  {variant:?}:");
+                runs.push(self.measure_raft_dm(connections, setting.distance, None, variant).await?.time);
             }
             for (runs, &rival) in rival_runs.iter_mut().zip(rivals) {
                 runs.extend(self.measure_rival(rival, connections).await?);
@@ -203,6 +206,18 @@ impl Bench<'_> {
             }
             figures.ours.push(ours);
         }
+
+        let default_time = figures.ours.last().context("no load")?.time;
+        for (variant, runs) in variants.iter().zip(&variant_runs) {
+            let time = percentile(runs, 50).context("no load")?;
+            let share = 100.0 * time.div_duration_f64(default_time);
+            println!("median of raft-dm with {variant:?}: {time:.2?}, {share:.0}% of the time without it");
+            for (rival, rival_time) in rivals.iter().zip(&rival_times) {
+                if let Some(rival_time) = rival_time {
+                    println!("  speed ratio to {rival:?} {:.2}", rival_time.div_duration_f64(time));
+                }
+            }
+        }
         figures.rivals.extend(rival_times.into_iter().flatten());
         Ok(())
     }
@@ -212,9 +227,10 @@ impl Bench<'_> {
         connections: u32,
         distance: Option<u64>,
         programs: Option<PathBuf>,
-        kind: LoadKind,
+        variant: Variant,
     ) -> Result<LoadMeasurement> {
         let target = self.start_target().await?;
+        variant.configure_target(&target).await?;
         let cluster = Cluster::start_with(ClusterOptions {
             masters: 1,
             workers: 1,
@@ -223,16 +239,15 @@ impl Bench<'_> {
         })
         .await?;
 
-        let copied = self.copy(&cluster, &target, connections, distance, kind).await;
+        let copied = self.copy(&cluster, &target, connections, distance, variant).await;
         if copied.is_err() {
             cluster.keep();
         }
         let ours = copied.with_context(|| cluster.log_tails())?;
-        match kind {
-            LoadKind::Plain => within(TIMEOUT, "compare the databases", self.compare(&target)).await?,
-            LoadKind::Converting => {
-                within(TIMEOUT, "compare the text", self.compare_converted(&target)).await?
-            }
+        if variant == Variant::Converting {
+            within(TIMEOUT, "compare the text", self.compare_converted(&target)).await?;
+        } else {
+            within(TIMEOUT, "compare the databases", self.compare(&target)).await?;
         }
         Ok(ours)
     }
@@ -244,14 +259,18 @@ impl Bench<'_> {
         target: &Database,
         connections: u32,
         distance: Option<u64>,
-        kind: LoadKind,
+        variant: Variant,
     ) -> Result<LoadMeasurement> {
         let names = schemas(&self.tables);
+        let bandwidth = self.options.setting.bandwidth;
+        let links = Links::open(&self.source, target, distance, bandwidth).await?;
         for name in &names {
-            cluster.create_source(&SourceFile::new(name, &self.source)).await?;
+            let mut source = SourceFile { port: links.source.port(), ..SourceFile::new(name, &self.source) };
+            variant.configure_source(&mut source);
+            cluster.create_source(&source).await?;
         }
 
-        let way = ServerLink::open(target, distance).await?;
+        let way = &links.target;
         let worker = ProcessUsage::for_pid(cluster.member("w1")?.pid()?);
         let mut conn = target.conn().await?;
         worker.reset_peak_memory()?;
@@ -266,9 +285,7 @@ impl Bench<'_> {
                 task.instance = ["mydumper", "loader", "syncer"]
                     .map(|unit| format!("{unit}-thread: {connections}"))
                     .to_vec();
-                if kind == LoadKind::Converting {
-                    task.extra.push("transform: {charset: utf8mb4}".to_owned());
-                }
+                variant.configure_task(&mut task);
                 cluster.start_task(&task).await?;
             }
             anyhow::Ok(())
@@ -298,6 +315,9 @@ impl Bench<'_> {
             cpu.as_secs_f64(),
             ours.peak_mib,
         );
+        if bandwidth.is_some() {
+            println!("    the link carried {} MB", links.bytes() / 1_000_000);
+        }
 
         for name in &names {
             cluster.wait_subtask(TIMEOUT, (name, name), ("Running", "Sync")).await?;
@@ -326,6 +346,9 @@ impl Bench<'_> {
         }
         let time = began.elapsed();
         let spent = ServerUsage::now(source, &target).await?.since(before);
+        if rival == Rival::Outfile {
+            copy.delete_outfiles()?;
+        }
 
         let last = tables.last().context("no table")?;
         let copied_rows: Option<u32> = target

@@ -19,6 +19,8 @@ const FILE_ROWS: u32 = 25_000;
 /// A tool that raft-dm's load is compared with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Rival {
+    /// SELECT INTO OUTFILE, LOAD DATA, and then the secondary indexes.
+    Outfile,
     /// mydumper, then myloader.
     Mydumper,
     /// mariadb-dump | mariadb. Ignores `--distance`.
@@ -39,8 +41,11 @@ pub(super) struct RivalCopy<'a> {
 }
 
 impl RivalCopy<'_> {
-    /// Exports the input files if `rival` needs them. This step is not timed.
+    /// Allows `LOAD DATA LOCAL` and exports the input files, if `rival` needs that. This step is not timed.
     pub(super) async fn prepare(&self, rival: Rival) -> Result<()> {
+        if matches!(rival, Rival::Outfile | Rival::PreparedFiles) {
+            self.target.run(&["SET GLOBAL local_infile = ON"]).await?;
+        }
         if rival != Rival::PreparedFiles {
             return Ok(());
         }
@@ -62,13 +67,18 @@ impl RivalCopy<'_> {
 
     /// Copies all tables with `rival`.
     pub(super) async fn run(&self, rival: Rival) -> Result<()> {
-        if rival == Rival::PreparedFiles {
-            return self.load_files().await;
-        }
-        for schema in schemas(self.tables) {
-            match rival {
-                Rival::Mydumper => self.mydumper(schema).await?,
-                _ => copy_with_mariadb_dump(self.source, self.target, schema).await?,
+        match rival {
+            Rival::Outfile => self.copy_through_outfiles().await?,
+            Rival::PreparedFiles => self.load_files().await?,
+            Rival::Mydumper => {
+                for schema in schemas(self.tables) {
+                    self.mydumper(schema).await?;
+                }
+            }
+            Rival::MariadbDump => {
+                for schema in schemas(self.tables) {
+                    copy_with_mariadb_dump(self.source, self.target, schema).await?;
+                }
             }
         }
         Ok(())
@@ -104,9 +114,7 @@ impl RivalCopy<'_> {
                 self.files().skip(part).step_by(connections).map(load).collect::<String>(),
             )?;
 
-            let mut client = mariadb_client(self.target, self.port);
-            client.arg("--local-infile=1").stdin(std::fs::File::open(script)?);
-            run_command(client, "load the prepared files").await
+            run_script(self.target, self.port, &script).await
         });
         try_join_all(parts).await.map(drop)
     }
@@ -142,6 +150,13 @@ fn mariadb_client(database: &Database, port: u16) -> Command {
     command.args(["--protocol=tcp", "-h127.0.0.1", "-uroot"]).arg(format!("-P{port}"));
     command.env("MYSQL_PWD", database.password());
     command
+}
+
+/// Runs the statements of a file in one client, which may send local files.
+pub(super) async fn run_script(server: &Database, port: u16, script: &Path) -> Result<()> {
+    let mut client = mariadb_client(server, port);
+    client.arg("--local-infile=1").stdin(std::fs::File::open(script)?).stdout(std::process::Stdio::null());
+    run_command(client, &format!("run {}", script.display())).await
 }
 
 /// Runs `command` to completion. A failure includes `description` and the command's stderr.

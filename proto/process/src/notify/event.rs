@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
     name: &'static str,
-    /// The sentences for a person.
+    /// The sentences for the operator.
     text: String,
     fields: Map<String, Value>,
 }

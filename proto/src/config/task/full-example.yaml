@@ -19,6 +19,7 @@ target-database:
   password: "******"
   credential: ""
   enable-cleartext-plugin: false
+  compress: false
   max-allowed-packet: 1000
   session: { FOREIGN_KEY_CHECKS: "0", sql_mode: "ANSI_QUOTES" }
 mysql-instances:
@@ -103,6 +104,7 @@ loaders:
     max-bytes-per-second: "1m"
     max-target-latency: "50ms"
     max-history-length: 100000
+    no-target-binlog: false
     max-source-threads-running: 25
     max-replica-lag: "10s"
     target-replicas: ["127.0.0.1:3307"]

@@ -24,6 +24,9 @@ use crate::{
     handler_error::HandlerError,
 };
 
+/// The first cluster version in which every master can parse the key `no-target-binlog`.
+const NO_TARGET_BINLOG_SINCE: u64 = 14;
+
 /// The options of `start-task` that affect its pre-check.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct StartOptions<'a> {
@@ -57,6 +60,11 @@ pub(crate) async fn pre_check_on(
     sources: &[SourceAccess],
 ) -> Result<Vec<CheckItem>, HandlerError> {
     check_transform_supported(ctx, task)?;
+    // An earlier master rejects the key whatever its value.
+    if task.contains("no-target-binlog") {
+        ctx.require_cluster_version(NO_TARGET_BINLOG_SINCE)
+            .map_err(|error| error.annotate("the key `no-target-binlog`"))?;
+    }
 
     let StartOptions { remove_meta, start_time } = start;
     let running = &loop_candidates(ctx, name, sources);

@@ -283,7 +283,10 @@ fn error_lines(subtask: &CheckedSubtask) -> impl Iterator<Item = CutoverCheck> {
             (TaskFinding, Some(Code::TablesDiffer | Code::VerificationNeeded | Code::ObjectNotMigrated)) => {
                 return None;
             }
-            (TaskFinding, Some(Code::TargetAutomation | Code::CascadeNotReplicated)) => is_outdated,
+            (
+                TaskFinding,
+                Some(Code::TargetAutomation | Code::CascadeNotReplicated | Code::UnloggedRowsMissing),
+            ) => is_outdated,
             (TaskFinding | RowsMissed, _) => false,
             _ => return None,
         };

@@ -12,7 +12,8 @@ use crate::{
     leader::{CredentialSet, CredentialUse},
 };
 
-/// The first cluster version in which every master can parse the keys `credential` and `enable-cleartext-plugin`.
+/// The first cluster version in which every master can parse the keys `credential`, `enable-cleartext-plugin` and
+/// `compress`.
 const CREDENTIALS_SINCE: u64 = 14;
 
 /// Returns the credentials that `servers` name. Fails if a master could not read the files of `servers`.
@@ -24,6 +25,10 @@ pub(crate) fn named_credentials<'a>(
     if servers.iter().any(|server| server.allows_cleartext) {
         ctx.require_cluster_version(CREDENTIALS_SINCE)
             .map_err(|error| error.annotate("the key `enable-cleartext-plugin`"))?;
+    }
+    if servers.iter().any(|server| server.compress) {
+        ctx.require_cluster_version(CREDENTIALS_SINCE)
+            .map_err(|error| error.annotate("the key `compress`"))?;
     }
 
     let named: CredentialSet = servers.into_iter().filter_map(CredentialUse::of).collect();

@@ -19,6 +19,8 @@ mod rehearsal;
 mod report;
 mod selection;
 mod switch;
+mod target_binlog;
+mod thin_link;
 mod transform;
 mod transformed_tables;
 pub(crate) mod user;

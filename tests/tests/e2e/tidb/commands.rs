@@ -89,6 +89,7 @@ pub(super) async fn prepare(target: Opts, source: Flavor) -> Result<Migration> {
             target.user().unwrap_or_default().to_owned(),
             target.pass().unwrap_or_default().to_owned(),
         ),
+        target_settings: Vec::new(),
         sources: vec!["s".to_owned()],
         schemas: vec![format!("{database}*")],
         instance: vec!["syncer-thread: 4".to_owned(), "loader-thread: 4".to_owned()],

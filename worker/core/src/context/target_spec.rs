@@ -22,6 +22,7 @@ pub fn target_address(subtask: &SubtaskConfig) -> TargetAddress {
         password: login.password,
         tls: login.tls,
         allows_cleartext: login.allows_cleartext,
+        compress: target.compress,
         session: subtask.session.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
         activity: TargetActivity::default(),
     }

@@ -1,5 +1,6 @@
 //! Withholds `synced` from a task whose rows a hazard may have changed, on this worker and on its successors.
 use dm_proto::error::Code;
+use dm_target::TargetError;
 use dm_worker_db::failure::Failure;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -24,18 +25,23 @@ struct DamageRecord {
 /// Records in the status and on the target that rows may be wrong, which keeps `synced` false. A failed write
 /// to the target is only logged. Returns `hazard` with advice to repair the rows.
 pub(crate) async fn record_damage(context: &SubtaskContext, hazard: Failure) -> Failure {
+    if let Err(error) = store_damage(context, &hazard).await {
+        warn!(%error, "cannot record on the target that rows may be wrong; the finding will be lost when this worker stops");
+    }
+
+    let remedy = format!("{} {REPAIR_ADVICE}", hazard.error.workaround);
+    hazard.workaround(remedy)
+}
+
+/// Works like [`record_damage`], but fails if the target has not stored the record.
+pub(super) async fn store_damage(context: &SubtaskContext, hazard: &Failure) -> Result<(), TargetError> {
     let record = DamageRecord { code: hazard.error.code, message: hazard.error.message.clone() };
     let json = serde_json::json!(record).to_string();
     verification::add_risk(&context.status, &ALL_TABLES, DAMAGE_REASON);
     report_damage(&context.status, record);
 
     verification::flush(context).await;
-    if let Err(error) = dm_target::record_damage(&target_spec(context), json.as_bytes()).await {
-        warn!(%error, "cannot record on the target that rows may be wrong; the finding will be lost when this worker stops");
-    }
-
-    let remedy = format!("{} {REPAIR_ADVICE}", hazard.error.workaround);
-    hazard.workaround(remedy)
+    dm_target::record_damage(&target_spec(context), json.as_bytes()).await
 }
 
 /// Reports the stored finding that rows may be wrong, which a takeover has read from the target, and keeps

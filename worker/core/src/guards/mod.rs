@@ -14,6 +14,7 @@ pub mod replica;
 pub mod roles;
 mod switched_tables;
 mod timeout;
+pub mod unlogged_copy;
 mod unseen_triggers;
 pub mod visibility;
 mod watch;

@@ -94,6 +94,7 @@ fn open_with<'a>(
             .tcp_port(server.port)
             .user(Some(server.user.clone()))
             .enable_cleartext_plugin(login.allows_cleartext)
+            .compression(server.compress.then(mysql_async::Compression::default))
             .prefer_socket(false)
             .tcp_keepalive(Some(Duration::from_secs(5)))
             .stmt_cache_size(0);

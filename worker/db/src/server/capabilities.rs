@@ -25,6 +25,8 @@ pub enum Capability {
     /// Setting `read_only`, and writing in spite of it.
     SetReadOnly,
     SetDurability,
+    /// Setting `sql_log_bin` for a session.
+    SkipBinlog,
     // The remaining capabilities apply to a database.
     ReadRows,
     /// Writing rows, to tables that may have to be created first.
@@ -91,7 +93,9 @@ impl ServerInfo {
             SetReadOnly if mariadb_10_5 => &["READ_ONLY ADMIN"],
             SetDurability if mysql_8 => &["SYSTEM_VARIABLES_ADMIN"],
             SetDurability if mariadb_10_5 => &["SUPER", "BINLOG ADMIN"],
-            KillSessions | SetDefiner | SetReadOnly | SetDurability => &["SUPER"],
+            SkipBinlog if self.is_mysql_since([8, 0, 14]) => &["SESSION_VARIABLES_ADMIN"],
+            SkipBinlog if mariadb_10_5 => &["BINLOG ADMIN"],
+            KillSessions | SetDefiner | SetReadOnly | SetDurability | SkipBinlog => &["SUPER"],
             WriteRows => &["CREATE", "SELECT", "INSERT", "UPDATE", "DELETE"],
             // MariaDB never checks REFERENCES on the parent table of a foreign key.
             ChangeTables if self.is_mariadb() => &["ALTER", "DROP", "INDEX"],

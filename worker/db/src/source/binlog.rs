@@ -91,6 +91,7 @@ fn replication_config(source: &SourceConfig, identity: &ServerInfo, start: Start
         password: login.password,
         tls: login.tls,
         allows_cleartext: login.allows_cleartext,
+        compress: from.compress,
         server_id: random_server_id(identity.server_id),
         flavor: identity.flavor,
         heartbeat: HEARTBEAT_INTERVAL,

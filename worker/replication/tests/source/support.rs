@@ -26,6 +26,7 @@ pub(crate) fn config(db: &Database, start: StartAt) -> ReplicationConfig {
         password: db.password().into(),
         tls: None,
         allows_cleartext: false,
+        compress: false,
         server_id: 77,
         flavor: binlog_flavor(db.flavor()),
         heartbeat: Duration::from_millis(500),

@@ -48,7 +48,8 @@ async fn the_stream_is_the_same_over_tls() {
         (secure.user, secure.password) = ("repl".into(), "p@ss \u{e9}".into());
         secure.tls = Some(tls(&authority, Some(&own)));
         // The first login needs full authentication, because the server has no cached password hash.
-        for _ in 0..2 {
+        for compress in [true, false] {
+            secure.compress = compress;
             let changes = Stream::with(secure.clone()).await.unwrap().read_until_table("done").await.unwrap();
             assert_eq!(changes.len(), 2);
             assert_eq!(changes[0].after.as_ref().unwrap()[1].as_ref().unwrap().len(), 17_000_000);

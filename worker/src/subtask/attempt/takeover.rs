@@ -5,7 +5,7 @@ use dm_target::{Attachment, LOAD_STREAM, ResumeState, TargetSpec};
 use dm_worker_core::{
     checkpoint::{DmTables, TransformCheck, restore_lookalikes},
     context::{SubtaskContext, lane_count, target_spec},
-    guards::damage,
+    guards::{damage, unlogged_copy::distrust_other_target},
     status::NeededBinlog,
     unit::UnitEnd,
     verification,
@@ -111,7 +111,14 @@ impl Attempt {
         spec: TargetSpec,
     ) -> Result<(Attachment, ResumeState), Failure> {
         let (attachment, resume) = self.take_over(spec).await?;
-        if let Err(failure) = Box::pin(self.store_transform(context, &attachment, &resume)).await {
+        let checking = async {
+            self.store_transform(context, &attachment, &resume).await?;
+            match &resume.server_of_unlogged_copy {
+                Some(server) => distrust_other_target(context, &attachment, server).await,
+                None => Ok(()),
+            }
+        };
+        if let Err(failure) = Box::pin(checking).await {
             if let Err(error) = attachment.close().await {
                 warn!(%error, "cannot close the target connections after a takeover");
             }

@@ -2,7 +2,7 @@
 use std::{sync::Arc, time::Duration};
 
 use dm_schema::TableName;
-use dm_target::CheckpointUpdate;
+use dm_target::{CheckpointUpdate, DdlStep};
 use dm_worker_core::{
     checkpoint::StoredTables,
     tables::{PersistedDefinitions, encode_listed_tables},
@@ -82,6 +82,11 @@ impl<'a> CheckpointWriter<'a> {
 
     /// Writes a checkpoint immediately, with everything that is queued.
     pub(crate) async fn write(&self) -> Result<(), Failure> {
+        self.write_before(None).await
+    }
+
+    /// Works like [`Self::write`]. The same commit may store the intent of `next_step`, which must then run next.
+    pub(crate) async fn write_before(&self, next_step: Option<&DdlStep>) -> Result<(), Failure> {
         let mut state = self.state.lock().await;
 
         // Read the set first, so that the fingerprint is never ahead of the executed set that is written with
@@ -107,7 +112,7 @@ impl<'a> CheckpointWriter<'a> {
             ..CheckpointUpdate::default()
         };
         changes.add_to(&mut update);
-        self.target.write_checkpoint(update).await?;
+        self.target.write_checkpoint(update, next_step).await?;
 
         self.validation.mark_committed(validation_count);
         state.persisted.mark_written(changes);

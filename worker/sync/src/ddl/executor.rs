@@ -1,4 +1,4 @@
-//! The path of a DDL event from the binlog to the target. [`DdlExecutor::apply_ddl`] has steps 1 to 3, and
+//! The path of a DDL event from the binlog to the target. [`DdlExecutor::plan_and_execute`] has steps 1 to 3, and
 //! [`DdlExecutor::execute_plan`] has steps 4 to 7. The submodules hold the details of the steps.
 mod during_load;
 mod execution;
@@ -81,6 +81,19 @@ impl<'a> DdlExecutor<'a> {
         rows: &mut RowApplier<'a>,
         operators: &mut PendingOperators<'a>,
         event: DdlEvent<'_>,
+        injected: Vec<DdlStep>,
+    ) -> Result<(), Failure> {
+        Box::pin(self.plan_and_execute(state, rows, operators, event, injected)).await?;
+        // A statement without any effect has sent no request that could carry the record of the previous statement.
+        state.target().record_postponed_ddl().await
+    }
+
+    async fn plan_and_execute(
+        &mut self,
+        state: &mut ApplyState<'a>,
+        rows: &mut RowApplier<'a>,
+        operators: &mut PendingOperators<'a>,
+        event: DdlEvent<'_>,
         mut injected: Vec<DdlStep>,
     ) -> Result<(), Failure> {
         let DdlEvent { txn, transaction, statement } = event;
@@ -96,7 +109,7 @@ impl<'a> DdlExecutor<'a> {
 
         // 1. Plan. A statement is planned against the definitions that the previous statement has left.
         if !is_excluded(&state.catalog().rules, statement)? {
-            state.wait_for_concurrent_ddl().await?;
+            state.wait_for_previous_ddl().await?;
         }
         let statement = &self.runner.run(state, |facts| skip_view_renames(facts, statement)).await?;
         let event = DdlEvent { statement, ..event };

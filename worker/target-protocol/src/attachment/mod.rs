@@ -2,6 +2,7 @@
 
 mod concurrent_ddl;
 mod connections;
+mod consecutive_ddl;
 mod ddl;
 mod ddl_pool;
 mod fence_self_test;
@@ -79,6 +80,9 @@ impl Attachment {
     pub async fn submit(&self, mut batch: Batch) -> Result<(), TargetError> {
         let shared = &self.shared;
         let _order = shared.order.lock().await;
+        if !shared.spec.breaks_done_order() {
+            self.record_postponed_ddl().await?;
+        }
 
         let weight = batch.weight().min(shared.queue_bytes).max(1);
         let permits = u32::try_from(weight).unwrap_or(u32::MAX);

@@ -70,7 +70,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     let mut lanes = Vec::with_capacity(opened.len());
     for (index, opened) in (0..).zip(opened) {
         let link = opened.require_server(&spec, &server)?;
-        lanes.push(Lane { index, link, seq: 0, checked: Default::default() });
+        lanes.push(Lane { index, link, seq: 0, checked: Default::default(), writes_binlog: true });
     }
     let mut ddl_link = ddl_link.require_server(&spec, &server)?;
     verify_fence(test_link, &spec, &names).await?;
@@ -109,6 +109,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         damage,
         is_sealed,
         transform,
+        server_of_unlogged_copy,
         ddl,
         load,
     } = Box::pin(keep_alive_during(reading, idle, &spec)).await?;
@@ -174,10 +175,14 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         chunk_batches: std::collections::HashMap::new(),
         ddl_tables: Vec::new(),
         ddl_origins: std::collections::HashMap::new(),
+        expects_ddl: false,
+        postponed_done: None,
+        stored_intent: None,
         has_unfinished_ddl: unfinished.is_some(),
         rejected_transactions: Vec::new(),
         rejected_rows: Vec::new(),
         rejected_statement: 0,
+        skips_binlog_of_chunks: false,
         index_builds: 0,
         load_finished: false,
         in_flight: 0,
@@ -218,6 +223,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         damage,
         is_sealed,
         transform,
+        server_of_unlogged_copy,
         has_lost_commits,
         unfinished_ddl: unfinished,
         done_ddl,

@@ -58,6 +58,7 @@ fn applier_process() {
         password: var("PASSWORD").as_str().into(),
         tls: None,
         allows_cleartext: false,
+        compress: false,
         session: Vec::new(),
     };
     let schema = var("SCHEMA");

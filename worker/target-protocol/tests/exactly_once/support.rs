@@ -32,6 +32,7 @@ pub(crate) fn spec(db: &Database, task: &str, epoch: u64, mode: TxnIdMode) -> Ta
         password: db.password().into(),
         tls: None,
         allows_cleartext: false,
+        compress: false,
         session: Vec::new(),
     };
     TargetSpec::new(address, "dm_meta", task, "source-1", "cluster-a", epoch, 4, mode)

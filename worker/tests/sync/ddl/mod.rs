@@ -2,6 +2,7 @@
 
 pub(crate) mod barrier;
 mod barrier_source_lost;
+mod consecutive_ddl;
 mod cross_flavor_ddl;
 mod database_ddl;
 mod ddl_already_applied;

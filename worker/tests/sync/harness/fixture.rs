@@ -42,6 +42,8 @@ pub(crate) struct WorkerFixture {
     pub source_user: &'static str,
     /// The worker's account on the target.
     pub target_user: &'static str,
+    /// Whether the connections to both servers are compressed.
+    pub compress: bool,
     /// Extra lines of the source's configuration.
     pub source_lines: &'static str,
     /// Extra lines of the task's `target-database`.
@@ -107,6 +109,7 @@ impl WorkerFixture {
             target_port: None,
             source_user: SOURCE_USER,
             target_user: TARGET_USER,
+            compress: false,
             source_lines: "",
             target_lines: "",
             broken: "",
@@ -279,46 +282,6 @@ impl WorkerFixture {
             .start()
     }
 
-    pub(crate) fn hold_file(&self, name: &str) -> Result<PathBuf> {
-        let dir = self.scratch.path().join("holds").join("w1");
-        std::fs::create_dir_all(&dir)?;
-        Ok(dir.join(name))
-    }
-
-    /// Blocks the next thread that reaches this failpoint.
-    pub(crate) fn hold(&self, failpoint: &str) -> Result<()> {
-        Ok(std::fs::write(self.hold_file(failpoint)?, "")?)
-    }
-
-    /// Blocks the next task that reaches this failpoint, while the worker's other tasks continue.
-    pub(crate) fn hold_task(&self, failpoint: &str) -> Result<()> {
-        Ok(std::fs::write(self.hold_file(failpoint)?, "task")?)
-    }
-
-    /// Blocks every thread that reaches this failpoint, so nothing after it runs before the worker is killed.
-    pub(crate) fn hold_all(&self, failpoint: &str) -> Result<()> {
-        Ok(std::fs::write(self.hold_file(failpoint)?, "everybody")?)
-    }
-
-    /// Waits until the worker is blocked at this failpoint.
-    pub(crate) async fn wait_until_held(&self, failpoint: &str) -> Result<()> {
-        let held = self.hold_file(&format!("{failpoint}.held"))?;
-        wait_until(CATCH_UP_TIMEOUT, failpoint, || async { Ok(held.exists()) }).await
-    }
-
-    /// Unblocks the worker at this failpoint.
-    pub(crate) fn release(&self, failpoint: &str) -> Result<()> {
-        Ok(std::fs::remove_file(self.hold_file(&format!("{failpoint}.held"))?)?)
-    }
-
-    /// Waits until the worker is blocked at this failpoint, then kills and restarts it.
-    pub(crate) async fn kill_at(&mut self, failpoint: &str) -> Result<()> {
-        self.wait_until_held(failpoint).await?;
-        self.worker().kill9()?;
-        self.release(failpoint)?;
-        self.start_worker()
-    }
-
     pub(crate) async fn metrics(&self) -> Result<String> {
         let mut stream = tokio::net::TcpStream::connect(&self.address).await?;
         stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").await?;
@@ -348,25 +311,32 @@ impl WorkerFixture {
             ""
         };
         format!(
-            "source-id: s1\n{relay}from:\n  host: 127.0.0.1\n  port: {}\n  user: {}\n  password: {}\n{}",
+            "source-id: s1\n{relay}from:\n  host: 127.0.0.1\n  port: {}\n  user: {}\n  password: {}\n{}{}",
             self.source_port.unwrap_or_else(|| self.source.port()),
             self.source_user,
             self.source.password(),
+            self.compress_line(),
             self.source_lines,
         )
+    }
+
+    /// Earlier releases, which some tests run, do not know the key.
+    fn compress_line(&self) -> &'static str {
+        if self.compress { "  compress: true\n" } else { "" }
     }
 
     pub(crate) fn task_config(&self) -> String {
         let (instance, sections) = self.rules.split_once('\u{0}').unwrap_or(("", ""));
         format!(
             "name: {TASK}\ntask-mode: {}\ntarget-database:\n  host: 127.0.0.1\n  port: {}\n  user: {}\n  \
-             password: {}\n{}mysql-instances:\n  - source-id: s1\n{}{instance}{sections}",
+             password: {}\n{}{}mysql-instances:\n  - source-id: s1\n{}{instance}{sections}",
             self.mode,
             self.target_port
                 .or(self.stand_in.as_ref().map(StandIn::port))
                 .unwrap_or_else(|| self.target.port()),
             self.target_user,
             self.target.password(),
+            self.compress_line(),
             self.target_lines,
             self.start,
         )

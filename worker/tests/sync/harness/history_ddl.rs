@@ -40,7 +40,10 @@ pub(super) async fn alter_periodically(
             Err(mysql_async::Error::Server(e)) if matches!(e.code, 1205 | 1213) => {}
             Err(error) => return Err(error.into()),
         }
-        due = *committed.borrow() + random.random_range(1..60);
+        // Every third statement is followed by another at once, so that the two can share a commit on the target.
+        if next % 3 != 0 {
+            due = *committed.borrow() + random.random_range(1..60);
+        }
     }
     Ok(conn.disconnect().await?)
 }

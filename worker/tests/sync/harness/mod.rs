@@ -7,6 +7,7 @@ pub(crate) mod fixture;
 pub(crate) mod history;
 mod history_ddl;
 pub(crate) mod history_tables;
+mod holds;
 pub(crate) mod leader;
 pub(crate) mod pace;
 pub(crate) mod random_faults;

@@ -80,6 +80,9 @@ pub(crate) async fn inject_random_fault(
     owners: &mut Owners,
     random: &mut StdRng,
 ) -> Result<&'static str> {
+    // A later binding uses the other protocol.
+    fixture.compress = !fixture.compress;
+
     Ok(match random.random_range(0..6) {
         0 | 1 => {
             fixture.worker().kill9()?;

@@ -5,7 +5,7 @@ mod sql;
 mod tables;
 mod wire;
 
-pub use server::{database, serve};
+pub use server::{Database, database, serve};
 pub use sql::{Row, Value};
 pub use tables::number;
 pub use wire::connect;

@@ -92,6 +92,7 @@ impl World {
             Switch::NoSeq => |spec: &mut dm_target::TargetSpec| spec.broken.no_seq = true,
             Switch::NoOtherLanes => |spec: &mut dm_target::TargetSpec| spec.broken.no_other_lanes = true,
             Switch::PositionFirst => |spec: &mut dm_target::TargetSpec| spec.broken.position_first = true,
+            Switch::RowsBeforeDone => |spec: &mut dm_target::TargetSpec| spec.broken.rows_before_done = true,
             Switch::None => |spec: &mut dm_target::TargetSpec| {
                 Arc::make_mut(&mut spec.profile).buffer_pool_pages = Some(1536);
             },
@@ -99,6 +100,7 @@ impl World {
         };
         // The other controls need many seeds, which the extra connections would only slow down.
         extra_connections().is_enabled = matches!(switch, Switch::None | Switch::BuildsIgnored);
+        extra_connections().replicates_ddl = matches!(switch, Switch::None | Switch::RowsBeforeDone);
         extra_connections().hides_builds = switch == Switch::BuildsIgnored;
         dm_target::simulation::install(dm_target::simulation::Target {
             connect: target_server::connect,

@@ -106,7 +106,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
     } = subtask;
 
     // Secrets are never shown.
-    let Endpoint { host, port, user, password: _, tls: _, allows_cleartext, credential } = target;
+    let Endpoint { host, port, user, password: _, tls: _, allows_cleartext, compress, credential } = target;
     let common = [
         ("task-mode", *task_mode != back.task_mode),
         ("meta-schema", *meta_schema != back.meta_schema),
@@ -117,6 +117,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
                 != (&back.target.host, &back.target.port, &back.target.user, &back.target.credential),
         ),
         ("enable-cleartext-plugin", *allows_cleartext != back.target.allows_cleartext),
+        ("compress", *compress != back.target.compress),
         ("session", *session != back.session),
         ("timezone", *timezone != back.timezone),
         ("shard-mode", *shard_mode != back.shard_mode),
@@ -159,6 +160,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         max_source_threads_running,
         max_replica_lag,
         target_replicas,
+        no_target_binlog,
         dir,
         requests_physical_import: _,
     } = loader;
@@ -173,6 +175,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         ("max-source-threads-running", *max_source_threads_running != other.max_source_threads_running),
         ("max-replica-lag", *max_replica_lag != other.max_replica_lag),
         ("target-replicas", *target_replicas != other.target_replicas),
+        ("no-target-binlog", *no_target_binlog != other.no_target_binlog),
         ("different `dir` per source", *dir != other.dir),
     ]));
 

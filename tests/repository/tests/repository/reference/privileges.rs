@@ -23,7 +23,7 @@ fn all_capabilities() -> Vec<(&'static str, Capability)> {
     Vec::from(capabilities! {
         ReadBinlog ReadBinlogPosition ReadReplicaStatus ReadRoutineBodies ListSessions KillSessions ListXaTransactions
         LockAccounts ManageSystemUsers SetDefiner CreateProgramsWithBinlog
-        SetReadOnly SetDurability ReadRows WriteRows ChangeTables
+        SetReadOnly SetDurability SkipBinlog ReadRows WriteRows ChangeTables
         DropTables LockTables ListPrograms ReadViews CreateViews CreateRoutines ManageTriggers ManageEvents
     })
 }

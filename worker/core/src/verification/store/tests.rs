@@ -24,6 +24,7 @@ async fn take_over(server: &Database, target: &SharedConnection, epoch: u64) -> 
         password,
         tls,
         allows_cleartext,
+        compress: false,
         session,
     };
     let owner = OwnerSql::new(&TargetSpec::new(address, "m", "t", "s", "c", epoch, 1, TxnIdMode::Position));

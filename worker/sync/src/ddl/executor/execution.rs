@@ -17,6 +17,7 @@ use crate::{
         concurrency::allows_writes, cross_source_guard::check_other_sources, plan::Plan,
         table_events::table_events,
     },
+    pending_operators::is_operator_step,
     rows::applier::is_ddl_ordering_disabled,
     target::{SyncTarget, with_detail},
 };
@@ -67,14 +68,20 @@ impl<'a> DdlExecutor<'a> {
     }
 
     /// Stores a plan's effects on the definitions and on the verified tables. Fails if the plan would remove rows
-    /// of another source.
+    /// of another source. The plan's steps must run next.
     pub(super) async fn record_intent(
         &mut self,
         state: &mut ApplyState<'a>,
         plan: &Plan,
     ) -> Result<(), Failure> {
-        state.record_ddl_intent(&plan.pending).await?;
-        check_other_sources(self.context, state, &mut self.runner, &plan.pending).await?;
+        // Other sources must see the checkpoint before their own are read. Without them, the checkpoint comes last, and
+        // shares its commit with the intent of the first step.
+        let has_operator_step = plan.steps.iter().any(|step| is_operator_step(step.ordinal));
+        let shares_commit = state.may_share_ddl_commits() && !has_operator_step;
+        if !shares_commit {
+            state.record_ddl_intent(&plan.pending).await?;
+            check_other_sources(self.context, state, &mut self.runner, &plan.pending).await?;
+        }
 
         let mut events = self.runner.run(state, |facts| table_events(facts, plan)).await?;
         if !plan.suspicions.is_empty() {
@@ -84,7 +91,13 @@ impl<'a> DdlExecutor<'a> {
 
         state.tables_mut().servers.target.stop_reuse();
         state.begin_alteration(&plan.steps).await?;
-        state.begin_table_events(&events).await
+        state.begin_table_events(&events).await?;
+
+        if shares_commit {
+            state.stage_pending_definitions(&plan.pending).await;
+            self.checkpoint.write_before(plan.steps.first()).await?;
+        }
+        Ok(())
     }
 }
 

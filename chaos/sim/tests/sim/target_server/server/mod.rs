@@ -129,6 +129,8 @@ impl Database {
     fn restore_dump_if_due(&mut self) {
         // The DROP TABLE of a restore waits for the open transactions.
         let is_idle = !self.tables.has_open_transaction();
+        // No fence stops a statement whose intent a restore has just removed.
+        let is_idle = is_idle && crate::ddl::open_intents(self).is_empty();
         let Some((dump, _)) = self.dump.take_if(|(_, due)| is_idle && self.commits >= *due) else { return };
         // No fence can tell a dump from before a takeover from the previous owner's own state.
         let owners = |tables: &Tables| {

@@ -153,6 +153,21 @@ impl Session {
                 None => Err(SqlError { code: 1094, message: "Unknown thread id".to_owned() }.into()),
             };
         }
+        if reader.take("SHOW CREATE TABLE") {
+            let table = reader.table()?;
+            let source = Value::Text(table.trim_start_matches("db.").as_bytes().to_vec());
+            let definition = crate::ddl::definition(database, &source);
+            return Ok(Outcome { affected: 0, rows: vec![vec![source, definition]] });
+        }
+        if reader.take("CREATE INDEX") {
+            let values = [("source", reader.literal()?), ("n", reader.literal()?), ("ddl", Value::Number(1))];
+            let row = Row::from_iter(values.map(|(column, value)| (column.to_owned(), value)));
+            database.tables.insert(self.id, "db.ledger", row, false)?;
+            database.tables.end_transaction(self.id, true);
+            // Real servers flush their log after a DDL.
+            database.flush();
+            return done(0);
+        }
         if reader.take("SELECT") {
             return self.select(database, &mut reader);
         }

@@ -1,5 +1,7 @@
-//! Tests SQL connections over TLS against real servers.
+//! Tests SQL connections against real servers.
 #![allow(clippy::unwrap_used)]
+
+mod compression;
 
 use std::time::Duration;
 
