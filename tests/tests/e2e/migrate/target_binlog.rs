@@ -54,7 +54,7 @@ async fn a_replica_is_a_blocker_even_if_the_account_cannot_see_it_at_first() -> 
     wait_for_replica(&user.target).await?;
 
     let mut run = user.migrate(&[FLAG, "--once"])?;
-    run.expect(2, &["on the target:", "SESSION_VARIABLES_ADMIN", "PROCESS"]).await?;
+    run.expect(2, &["on the target:", "PROCESS, SESSION_VARIABLES_ADMIN"]).await?;
     user.run_scripts(&run).await?;
 
     user.migrate(&[FLAG, "--once"])?.expect(2, &["would not get the rows: root@", FLAG]).await?;
@@ -106,7 +106,7 @@ async fn a_promoted_replica_is_not_trusted_to_have_the_copied_rows() -> Result<(
     ensure!(!status().await?.contains(r#""synced": true"#));
     user.beside(&run, "cutover shop --dry-run --admin root")?.expect(1, &["may lack the rows"]).await?;
 
-    user.beside(&run, "diff shop --repair")?.expect(0, &[]).await?;
+    user.beside(&run, "diff shop --repair --yes")?.expect(0, &[]).await?;
     assert_eq!(replica.value::<u32>("SELECT COUNT(*) FROM shop.orders").await?, 3);
     let is_synced = async || Ok(status().await?.contains(r#""synced": true"#));
     wait_until(TIMEOUT, "a synced task", is_synced).await?;
