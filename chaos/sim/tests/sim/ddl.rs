@@ -13,7 +13,7 @@ use crate::{
     target_server::{Database, Row, Value, number},
 };
 
-/// Of each this many transactions, the first `SERIES_LENGTH` are DDL.
+/// A series of `SERIES_LENGTH` DDL statements begins at each multiple of this transaction number.
 const SERIES_INTERVAL: u64 = 17;
 const SERIES_LENGTH: u64 = 4;
 

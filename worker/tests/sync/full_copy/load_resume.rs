@@ -147,10 +147,13 @@ pub(crate) async fn wait_for_sync_unit(leader: &Leader) -> Result<()> {
     Ok(())
 }
 
-/// Kills the worker at every durable step of the load, under concurrent writes.
 async fn killed_at_every_step(pair: Pair, gtid: bool) -> Result<()> {
     // Several batches of `shop.k` lie beyond the writer's keys, so part of its chunk remains at every step.
-    let mut fixture = load_fixture_between(pair, gtid, 9000, 2000).await?;
+    kill_at_every_step(load_fixture_between(pair, gtid, 9000, 2000).await?).await
+}
+
+/// Kills the worker at every durable step of the load, under concurrent writes.
+pub(super) async fn kill_at_every_step(mut fixture: WorkerFixture) -> Result<()> {
     let writer = Writer::start(&fixture);
     let steps = [
         "before_plan",

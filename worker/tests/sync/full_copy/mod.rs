@@ -12,4 +12,5 @@ pub(crate) mod load_resume;
 mod load_resume_safety;
 mod load_rounds;
 mod load_source;
+mod load_unlogged;
 mod snapshot_position;
