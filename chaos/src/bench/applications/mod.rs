@@ -112,7 +112,8 @@ impl Bench<'_> {
             source.query_drop(format!("INSERT INTO numbers VALUES {numbers}")).await?;
         }
 
-        let mut task = TaskFile::new(TASK, SOURCE, &self.deployment.target, &[SCHEMA]);
+        let tenants = format!("{}*", workloads::TENANT_PREFIX);
+        let mut task = TaskFile::new(TASK, SOURCE, &self.deployment.target, &[SCHEMA, &tenants]);
         task.instance.push(format!("syncer-thread: {REPLICA_THREADS}"));
         self.deployment.run_task(&task).await?;
         self.deployment.wait_syncing(TIMEOUT).await?;

@@ -9,6 +9,8 @@ use crate::bench::table::Goal;
 
 /// The rows of the largest table.
 pub(super) const MAX_ROWS: u32 = 400_000;
+/// The names of the databases of [`Application::Tenants`] begin with this text.
+pub(super) const TENANT_PREFIX: &str = "tenant_";
 
 /// A workload of `dm-chaos bench-workloads`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -25,12 +27,27 @@ pub enum Application {
     OrderEntry,
     Queue,
     Ddl,
+    Tenants,
     // This workload is the last, because the replica does not apply it.
     KeylessTenTimes,
 }
 
 fn random_document() -> String {
     format!("JSON_OBJECT({})", list(0..12, |n| format!("'m{n}', RAND()")))
+}
+
+/// Returns the statements that create a database with a parent table and a child table for each tenant.
+fn tenant_schemas(tenants: u32) -> Vec<String> {
+    let for_each_tenant =
+        |sql: &'static str| (0..tenants).map(move |n| sql.replace("TENANT", &format!("{TENANT_PREFIX}{n}")));
+    let phases = [
+        "CREATE DATABASE TENANT",
+        "CREATE TABLE TENANT.users (id INT PRIMARY KEY)",
+        "CREATE TABLE TENANT.posts (id INT PRIMARY KEY, author INT, \
+         FOREIGN KEY (author) REFERENCES TENANT.users (id) ON DELETE CASCADE)",
+    ];
+    let last_row = format!("INSERT INTO {TENANT_PREFIX}0.users VALUES (1)");
+    phases.into_iter().flat_map(for_each_tenant).chain([last_row]).collect()
 }
 
 impl Application {
@@ -48,13 +65,14 @@ impl Application {
             Self::OrderEntry => "TPC-C-like mix",
             Self::Queue => "queue table",
             Self::Ddl => "CREATE TABLE, INSERT, ADD COLUMN, CREATE INDEX",
+            Self::Tenants => "ADD COLUMN and CREATE INDEX in each of many databases with foreign keys",
             Self::KeylessTenTimes => "the DELETE without a key at ten times the size, times as long",
         }
     }
 
     pub(super) fn goal(self) -> Goal {
         match self {
-            Self::Ddl => Goal::AtLeast(0.9),
+            Self::Ddl | Self::Tenants => Goal::AtLeast(0.9),
             Self::SingleRows
             | Self::ConsecutiveRows
             | Self::KeylessDelete
@@ -89,6 +107,7 @@ impl Application {
             Self::OrderEntry => (20_000, 5000),
             Self::Queue => (5000, 15_000),
             Self::Ddl => (100, 100),
+            Self::Tenants => (2000, 100),
         };
         (rows / shrink, u32::div_ceil(steps, shrink))
     }
@@ -142,6 +161,7 @@ impl Application {
                 "i, 'ready', REPEAT(MD5(i), 6), NULL",
             )],
             Self::Ddl => vec![table("id INT PRIMARY KEY", "i")],
+            Self::Tenants => tenant_schemas(rows),
         }
     }
 
@@ -156,7 +176,12 @@ impl Application {
         let numbers = round * steps..(round + 1) * steps;
 
         // A backlog is timed until its last row, which therefore has to follow the last DDL statement.
-        let last_row = (self == Self::Ddl).then(|| format!("DELETE FROM t{} WHERE id = 1", numbers.end - 1));
+        let last = numbers.end - 1;
+        let last_row = match self {
+            Self::Ddl => Some(format!("DELETE FROM t{last} WHERE id = 1")),
+            Self::Tenants => Some(format!("INSERT INTO {TENANT_PREFIX}{last}.users VALUES (2)")),
+            _ => None,
+        };
         numbers.map(|step| self.step(step, rows, &mut rng)).chain(last_row).collect()
     }
 
@@ -210,6 +235,10 @@ impl Application {
             Self::Ddl => format!(
                 "CREATE TABLE t{step} (id INT PRIMARY KEY, name VARCHAR(40)); INSERT INTO t{step} VALUES (1, 'a'), (2, 'b'); \
                  ALTER TABLE t{step} ADD COLUMN added INT; CREATE INDEX by_name ON t{step} (name)"
+            ),
+            Self::Tenants => format!(
+                "ALTER TABLE {TENANT_PREFIX}{step}.posts ADD COLUMN score INT; \
+                 CREATE INDEX by_score ON {TENANT_PREFIX}{step}.posts (score)"
             ),
         }
     }
