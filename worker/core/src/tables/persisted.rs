@@ -1,7 +1,7 @@
 //! Mirrors the table definitions in the meta schema, so that a checkpoint writes only those that have
 //! changed.
 use std::{
-    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, HashSet, btree_map::Entry},
     fmt::Display,
     sync::Arc,
 };
@@ -18,6 +18,12 @@ use crate::checkpoint::{
 
 /// The size of a definition row in addition to its names and its text.
 const ROW_OVERHEAD_BYTES: usize = 64;
+/// Every DDL statement rewrites the row of the global state. With more databases than this, that row therefore has only
+/// the character sets that the base record lacks.
+const MAX_CHARSETS_IN_ROW: usize = 100;
+
+/// The default character set of each database.
+type Charsets = BTreeMap<String, String>;
 
 /// How the meta schema stores one table.
 #[derive(Debug, Default, PartialEq)]
@@ -37,7 +43,10 @@ struct GlobalState {
     pending: Option<PendingDdl>,
     cluster: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    charsets: BTreeMap<String, String>,
+    charsets: Charsets,
+    /// Whether `charsets` has only the differences from the base record. It is set only in the stored text.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    extends_base_charsets: bool,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     excluded_xa: ExcludedXa,
     /// The number of tables that have their own row, so that a lost row is detected.
@@ -50,6 +59,7 @@ struct GlobalState {
 pub struct PersistedDefinitions {
     tables: BTreeMap<TableName, PersistedTable>,
     global: GlobalState,
+    base_charsets: Charsets,
     /// Whether an earlier release wrote the definitions, as a single record in another location.
     needs_upgrade: bool,
 }
@@ -70,6 +80,20 @@ fn corrupt_definitions_error(cause: impl Display) -> Failure {
 /// Serialises a stored record. This cannot fail, because all keys are strings.
 fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
+}
+
+/// Returns the entries of `next` that `base` lacks. Returns `None` if they are too many for the row of the global state, or
+/// if `next` lacks a database of `base`.
+fn changed_charsets(base: &Charsets, next: &Charsets) -> Option<Charsets> {
+    let mut base = base.iter().peekable();
+    let mut changed = Charsets::new();
+    for (schema, charset) in next {
+        let stored = base.next_if(|(name, _)| *name == schema);
+        if stored.is_none_or(|(_, stored)| stored != charset) {
+            changed.insert(schema.clone(), charset.clone());
+        }
+    }
+    (base.peek().is_none() && changed.len() <= MAX_CHARSETS_IN_ROW).then_some(changed)
 }
 
 impl PersistedDefinitions {
@@ -95,11 +119,13 @@ impl PersistedDefinitions {
                 PersistedTable { table: Some(Arc::clone(table)), in_base_record: true, has_own_row: false };
             state.tables.insert(table.name(), persisted);
         }
+        state.base_charsets.clone_from(&base.charsets);
         state.global = GlobalState {
             online: base.online,
             pending: base.pending,
             cluster: base.cluster,
             charsets: base.charsets,
+            extends_base_charsets: false,
             excluded_xa: base.excluded_xa,
             rows: 0,
         };
@@ -121,6 +147,11 @@ impl PersistedDefinitions {
                 [] => None,
                 text => Some(Arc::new(serde_json::from_slice(text).map_err(corrupt_definitions_error)?)),
             };
+        }
+
+        if std::mem::take(&mut state.global.extends_base_charsets) {
+            let changed = std::mem::replace(&mut state.global.charsets, state.base_charsets.clone());
+            state.global.charsets.extend(changed);
         }
 
         if rows != state.global.rows {
@@ -163,12 +194,20 @@ impl PersistedDefinitions {
             definitions.push(Definition { schema: name.schema.clone(), table: name.table.clone(), text });
         };
 
+        // Nearly all tables share their definition with the stored one, and need no lookup by name.
+        let stored_tables = self.tables.values().filter_map(|persisted| persisted.table.as_ref());
+        let mut unmatched: HashSet<_> = stored_tables.map(Arc::as_ptr).collect();
+
         let mut present = BTreeSet::new();
         for table in &next.tables {
+            if unmatched.remove(&Arc::as_ptr(table)) {
+                continue;
+            }
+
             let name = table.name();
             let persisted = self.tables.get(&name);
             let stored = persisted.and_then(|persisted| persisted.table.as_ref());
-            let is_unchanged = stored.is_some_and(|stored| Arc::ptr_eq(stored, table) || stored == table);
+            let is_unchanged = stored.is_some_and(|stored| stored == table);
             if !is_unchanged {
                 if !persisted.is_some_and(|persisted| persisted.has_own_row) {
                     rows += 1;
@@ -180,8 +219,9 @@ impl PersistedDefinitions {
         }
 
         for (name, persisted) in &self.tables {
-            let is_dropped = persisted.table.is_some() && !present.contains(name);
-            if !is_dropped {
+            let is_unmatched =
+                persisted.table.as_ref().is_some_and(|table| unmatched.contains(&Arc::as_ptr(table)));
+            if !is_unmatched || present.contains(name) {
                 continue;
             }
 
@@ -200,11 +240,14 @@ impl PersistedDefinitions {
             pending: next.pending.clone(),
             cluster: next.cluster.clone(),
             charsets: next.charsets.clone(),
+            extends_base_charsets: false,
             excluded_xa: next.excluded_xa.clone(),
             rows,
         };
         if global != self.global {
-            let text = to_json(&global);
+            let Some(text) = self.global_row_text(&global) else {
+                return self.full_rewrite(next.clone(), max_packet);
+            };
             bytes += text.len() + ROW_OVERHEAD_BYTES;
             definitions.push(Definition { schema: String::new(), table: String::new(), text: Some(text) });
         }
@@ -217,6 +260,23 @@ impl PersistedDefinitions {
         DefinitionChanges { tables, global, schemas: None, definitions }
     }
 
+    /// Returns the stored text of `global`, or `None` if its character sets need a new base record.
+    fn global_row_text(&self, global: &GlobalState) -> Option<Vec<u8>> {
+        if global.charsets.len() <= MAX_CHARSETS_IN_ROW {
+            return Some(to_json(global));
+        }
+
+        Some(to_json(&GlobalState {
+            online: global.online.clone(),
+            pending: global.pending.clone(),
+            cluster: global.cluster.clone(),
+            charsets: changed_charsets(&self.base_charsets, &global.charsets)?,
+            extends_base_charsets: true,
+            excluded_xa: global.excluded_xa.clone(),
+            rows: global.rows,
+        }))
+    }
+
     /// Returns the change that replaces everything by a new base record, compressed if necessary.
     fn full_rewrite(&self, next: StoredTables, max_packet: usize) -> DefinitionChanges {
         let schemas = Some(compress_if_large(next.encode(), max_packet));
@@ -225,6 +285,7 @@ impl PersistedDefinitions {
             pending: next.pending,
             cluster: next.cluster,
             charsets: next.charsets,
+            extends_base_charsets: false,
             excluded_xa: next.excluded_xa,
             rows: 0,
         };
@@ -242,6 +303,7 @@ impl PersistedDefinitions {
         let is_full_rewrite = changes.schemas.is_some();
         if is_full_rewrite {
             self.tables.clear();
+            self.base_charsets.clone_from(&self.global.charsets);
             self.needs_upgrade = false;
         }
 

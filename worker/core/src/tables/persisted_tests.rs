@@ -100,6 +100,42 @@ fn legacy_layout_is_upgraded_once_and_then_only_changes_are_written() {
     assert_eq!(write(&mut known, Some(&next)).0, 0);
 }
 
+/// Adds, changes and removes a few databases or many, so that their number passes the limit of the row both ways.
+fn change_charsets(charsets: &mut BTreeMap<String, String>, random: &mut StdRng) {
+    let count = [0, 0, 1, 1, 3, 150][random.random_range(0..6)];
+    let removes = random.random_bool(0.3);
+    for _ in 0..count {
+        let schema = format!("d{}", random.random_range(0..300));
+        if removes {
+            charsets.remove(&schema);
+        } else {
+            charsets.insert(schema, ["latin1", "utf8mb4", ""][random.random_range(0..3)].to_owned());
+        }
+    }
+}
+
+#[test]
+fn a_statement_does_not_rewrite_the_character_sets_of_many_databases() {
+    let mut target = Target { schemas: many(3).encode(), rows: Some(BTreeMap::new()) };
+    let (mut next, mut known) = PersistedDefinitions::from_checkpoint(&target.checkpoint()).unwrap();
+    let mut write = |next: &StoredTables| {
+        let changes = known.changes_to(Some(next), MAX_PACKET);
+        let mut update = CheckpointUpdate::default();
+        changes.add_to(&mut update);
+        known.mark_written(changes);
+        let bytes = target.write(update);
+        assert_eq!(PersistedDefinitions::from_checkpoint(&target.checkpoint()).unwrap().0, *next);
+        bytes
+    };
+    next.charsets = (0..5000).map(|n| (format!("customer{n}"), "utf8mb4".to_owned())).collect();
+    write(&next);
+
+    next.pending = Some(PendingDdl { transaction: "0-1-7".to_owned(), ..PendingDdl::default() });
+    next.charsets.insert("customer7".to_owned(), "latin1".to_owned());
+    let bytes = write(&next);
+    assert!(bytes < 600, "{bytes}");
+}
+
 #[test]
 fn random_changes_are_read_back() {
     for seed in 0..200 {
@@ -124,6 +160,7 @@ fn random_changes_are_read_back() {
                 let change = StoredOnlineDdl { table: "_t_gho".to_owned(), ..StoredOnlineDdl::default() };
                 now.online = if now.online.is_empty() { vec![change] } else { Vec::new() };
             }
+            change_charsets(&mut now.charsets, &mut random);
             now.tables.sort_by_key(|t| t.name());
             // Occasionally use a limit so small that the base record is rewritten.
             let max_packet = if random.random_bool(0.1) { 1 << 10 } else { MAX_PACKET };
