@@ -5,6 +5,7 @@ use dm_proto::error::Scope;
 use dm_schema::{TableModel, TableName};
 use dm_worker_db::{catalog::ForeignKeyEdge, failure::Failure, source};
 
+use super::linked_tables::LinkedTables;
 use crate::{
     context::SubtaskContext,
     guards::{
@@ -30,7 +31,7 @@ pub(super) struct ForeignKeys {
 }
 
 struct ForeignKeyGraph {
-    keys: Vec<ForeignKeyEdge>,
+    links: LinkedTables,
     /// The conflict token of each table's group.
     groups: HashMap<TableName, u64>,
     /// The keys with a cascading action.
@@ -43,14 +44,15 @@ impl ForeignKeyGraph {
     /// Builds the graph. Groups without a cascading key are kept only if the target's sessions have
     /// `foreign_key_checks` on, which `checked` says.
     fn new(keys: Vec<ForeignKeyEdge>, checked: bool) -> Self {
-        let groups = group_tokens(&keys, checked);
+        let links = LinkedTables::new(&keys);
+        let groups = links.group_tokens(keys.iter().filter(|key| checked || key.cascades));
         let cascading = keys.iter().filter(|key| key.cascades).cloned().collect();
 
         let mut by_parent: HashMap<_, Vec<_>> = HashMap::new();
         for key in &keys {
             by_parent.entry(key.parent.folded()).or_default().push(key.clone());
         }
-        Self { keys, groups, cascading, by_parent }
+        Self { links, groups, cascading, by_parent }
     }
 }
 
@@ -67,24 +69,32 @@ impl ForeignKeys {
         })
     }
 
-    /// Returns whether a cached key refers to one of `targets`, which are in lower case.
-    pub(super) fn has_children(&self, targets: &[TableName]) -> bool {
+    /// Returns whether the `targets` of a DDL statement, which are in lower case, may take part in a foreign key.
+    pub(super) fn connects(&self, targets: &[TableName]) -> bool {
+        if targets.len() > 1 {
+            return true;
+        }
         let Some(graph) = &self.graph else { return false };
         targets.iter().any(|target| graph.by_parent.contains_key(target))
     }
 
-    /// Works like [`connected_tables`] with the cached keys.
+    /// Works like [`LinkedTables::connected_to`] with the cached keys.
     pub(super) async fn connected_tables(
         &mut self,
         targets: &[TableName],
         definitions: &mut TargetCatalog,
     ) -> Result<Vec<TableName>, Failure> {
-        Ok(connected_tables(targets, &self.graph(definitions).await?.keys))
+        Ok(self.graph(definitions).await?.links.connected_to(targets))
     }
 
     /// Clears the cache, because DDL may have changed the keys.
     pub(super) fn invalidate(&mut self) {
         self.graph = None;
+        self.risky = None;
+    }
+
+    /// Forgets what depends on the columns of the keys' tables, but keeps the keys.
+    pub(super) fn invalidate_columns(&mut self) {
         self.risky = None;
     }
 
@@ -220,109 +230,4 @@ async fn find_risky_changes(
         }
     }
     Ok(RiskyChanges::new(&lost, &source_keys, rules))
-}
-
-/// Returns `targets` and all tables that foreign keys connect to them, directly or transitively, in lower
-/// case.
-pub(super) fn connected_tables(targets: &[TableName], keys: &[ForeignKeyEdge]) -> Vec<TableName> {
-    let mut all: Vec<TableName> = targets.iter().map(TableName::folded).collect();
-    let mut next = 0;
-    while let Some(table) = all.get(next).cloned() {
-        for key in keys {
-            let child = key.child.folded();
-            let parent = key.parent.folded();
-            let other = if child == table {
-                parent
-            } else if parent == table {
-                child
-            } else {
-                continue;
-            };
-            if !all.contains(&other) {
-                all.push(other);
-            }
-        }
-        next += 1;
-    }
-    all
-}
-
-/// Assigns one conflict token to each group of connected tables that has a cascading key, or to every group
-/// if `all` is true.
-///
-/// A cascade must stay in order with the child's own changes, and a parent's change with those of the
-/// children that restrict it.
-fn group_tokens(keys: &[ForeignKeyEdge], all: bool) -> HashMap<TableName, u64> {
-    // Each table maps to the name of its group, which is one of the members. A key merges two groups.
-    let mut group: HashMap<TableName, TableName> = HashMap::new();
-    for ForeignKeyEdge { child, parent, .. } in keys {
-        let group_of =
-            |table: &TableName| group.get(&table.folded()).cloned().unwrap_or_else(|| table.folded());
-        let from = group_of(child);
-        let into = group_of(parent);
-        group.entry(child.folded()).or_insert_with(|| from.clone());
-        group.entry(parent.folded()).or_insert_with(|| into.clone());
-        for member in group.values_mut().filter(|g| **g == from) {
-            member.clone_from(&into);
-        }
-    }
-
-    // Name each group after its smallest table, whatever the order of the keys: cached tables keep their
-    // token when the keys are reloaded.
-    let mut least: HashMap<TableName, TableName> = HashMap::new();
-    for (table, name) in &group {
-        let least = least.entry(name.clone()).or_insert_with(|| table.clone());
-        if table < least {
-            least.clone_from(table);
-        }
-    }
-    for name in group.values_mut() {
-        if let Some(least) = least.get(name) {
-            name.clone_from(least);
-        }
-    }
-
-    let ordered_groups: Vec<TableName> = keys
-        .iter()
-        .filter(|key| all || key.cascades)
-        .filter_map(|key| group.get(&key.child.folded()).cloned())
-        .collect();
-    group
-        .into_iter()
-        .filter(|(_, name)| ordered_groups.contains(name))
-        .map(|(table, name)| (table, xxhash_rust::xxh3::xxh3_64(format!("foreign keys\0{name}").as_bytes())))
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn key(child: &str, parent: &str, cascades: bool) -> ForeignKeyEdge {
-        ForeignKeyEdge { child: TableName::new("d", child), parent: TableName::new("d", parent), cascades }
-    }
-
-    #[test]
-    fn tables_with_cascading_keys_share_a_group() {
-        let t = |n: &str| TableName::new("d", n);
-        let keys =
-            [key("child", "Parent", true), key("grandchild", "child", false), key("other", "plain", false)];
-        assert_eq!(group_tokens(&keys, true).len(), 5);
-        let groups = super::group_tokens(&keys, false);
-        assert_eq!(groups.len(), 3, "{groups:?}");
-        assert!(groups.contains_key(&t("parent")) && groups[&t("child")] == groups[&t("grandchild")]);
-        // A table that was resolved before the keys were reloaded must have the same token as the others.
-        let mut keys = [key("child", "parent", true), key("child", "second", true)];
-        let before = super::group_tokens(&keys, false);
-        keys.reverse();
-        assert_eq!(before, super::group_tokens(&keys, false), "whatever the order");
-    }
-
-    #[test]
-    fn all_tables_that_foreign_keys_connect_are_found() {
-        let t = |n: &str| TableName::new("d", n);
-        let keys = [key("C", "p", false), key("g", "c", true), key("x", "y", true)];
-        assert_eq!(connected_tables(&[t("P")], &keys), [t("p"), t("c"), t("g")]);
-        assert_eq!(connected_tables(&[t("z")], &keys), [t("z")]);
-    }
 }

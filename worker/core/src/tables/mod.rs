@@ -8,6 +8,7 @@ mod compatibility;
 mod concurrent_changes;
 mod foreign_keys;
 mod latin1_advice;
+mod linked_tables;
 mod listed;
 mod live_catalogs;
 mod loaded_unverified;
@@ -50,6 +51,7 @@ pub use self::{
     registry::TableRegistry,
     removed::removed_names,
     row_selection::{SelectedImages, select_images},
+    running_ddl::RunningDdl,
     schema_tracker::SchemaTracker,
     table::ReplicatedTable,
     target_definitions::{

@@ -395,7 +395,7 @@ impl TableRegistry {
     /// tables cached.
     pub fn apply_ddl_to_tables(&mut self, targets: &[TableName], pending: PendingDdl) {
         self.writers.invalidate_tables(targets, &pending);
-        if targets.len() > 1 || self.foreign_keys.has_children(targets) {
+        if self.foreign_keys.connects(targets) {
             // The DDL may have changed the foreign keys that connect the tables.
             self.foreign_keys.invalidate();
         }
@@ -435,17 +435,25 @@ impl TableRegistry {
         self.foreign_keys.connected_tables(targets, &mut self.servers.target).await
     }
 
-    /// Registers DDL that runs in the background while rows of other tables are applied. Rows of `targets`
-    /// have to wait, and `pending` takes effect in [`Self::end_ddl`].
-    pub fn begin_ddl(&mut self, targets: Vec<TableName>, pending: PendingDdl) {
-        self.running = Some(RunningDdl { targets, pending });
+    /// Registers DDL that runs in the background while rows of other tables are applied. Its effects follow in
+    /// [`Self::end_ddl`].
+    pub fn begin_ddl(&mut self, ddl: RunningDdl) {
+        self.running = Some(ddl);
     }
 
     /// Applies the effects of the background DDL, which has finished.
     pub fn end_ddl(&mut self) {
-        if let Some(RunningDdl { targets, pending }) = self.running.take() {
-            self.apply_ddl_to_tables(&targets, pending);
+        let Some(RunningDdl { targets, pending, keeps_foreign_keys }) = self.running.take() else { return };
+        if !keeps_foreign_keys {
+            return self.apply_ddl_to_tables(&targets, pending);
         }
+
+        // Listing the keys again would take seconds on a server with thousands of databases.
+        self.writers.invalidate_tables(&targets, &pending);
+        if self.foreign_keys.connects(&targets) {
+            self.foreign_keys.invalidate_columns();
+        }
+        self.tracker.apply(pending);
     }
 
     /// Returns whether a DDL statement is running in the background.

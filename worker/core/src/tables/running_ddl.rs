@@ -5,12 +5,15 @@ use dm_worker_db::failure::Failure;
 
 use crate::{checkpoint::PendingDdl, rules::Rules};
 
+/// A statement that has started on the target, and what it changes.
 #[derive(Debug)]
-pub(super) struct RunningDdl {
+pub struct RunningDdl {
     /// The target tables, in lower case, whose rows wait for the statement.
     pub targets: Vec<TableName>,
     /// The effects to apply when the statement has finished.
     pub pending: PendingDdl,
+    /// Whether the statement is known to add, drop and rename no foreign key.
+    pub keeps_foreign_keys: bool,
 }
 
 impl RunningDdl {

@@ -95,7 +95,7 @@ impl WriterCache {
     /// Evicts the tables that write to `targets` (in lower case) or that `ddl` has changed.
     pub(super) fn invalidate_tables(&mut self, targets: &[TableName], ddl: &PendingDdl) {
         let is_changed = |name: &TableName| {
-            ddl.after.iter().any(|table| table.name() == *name)
+            ddl.after.iter().any(|table| table.schema == name.schema && table.table == name.table)
                 || ddl.gone.iter().any(|(schema, table)| *schema == name.schema && *table == name.table)
         };
         let is_unaffected = |table: &ReplicatedTable| {

@@ -59,6 +59,16 @@ async fn tables_of_plan(tables: &mut TableRegistry, plan: &Plan) -> Result<Optio
     }
 }
 
+/// Returns whether a statement on one existing table is certain to leave all foreign keys as they are. A name or a string
+/// that contains one of the keywords only costs time.
+pub(super) fn keeps_foreign_keys(sql: &[u8]) -> bool {
+    const KEYWORDS: [&str; 6] = ["FOREIGN", "REFERENCES", "CONSTRAINT", "RENAME", "ENGINE", "PARTITION"];
+    const STARTS: [&str; 4] = ["ALTER TABLE", "CREATE INDEX", "CREATE UNIQUE INDEX", "TRUNCATE"];
+
+    let sql = String::from_utf8_lossy(sql).to_ascii_uppercase();
+    STARTS.iter().any(|start| sql.starts_with(start)) && !KEYWORDS.iter().any(|keyword| sql.contains(keyword))
+}
+
 /// Returns whether no part of a statement is replicated, regardless of the table definitions.
 pub(super) fn is_excluded(rules: &Rules, statement: &Statement) -> Result<bool, Failure> {
     for part in &statement.statements {
@@ -147,7 +157,23 @@ fn only_adds_indexes(sql: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::only_adds_indexes;
+    use super::{keeps_foreign_keys, only_adds_indexes};
+
+    #[test]
+    fn only_changes_of_columns_and_indexes_keep_the_foreign_keys() {
+        for sql in ["ALTER TABLE d.t ADD COLUMN c INT", "create index i on d.t (c)", "TRUNCATE TABLE d.t"] {
+            assert!(keeps_foreign_keys(sql.as_bytes()), "{sql}");
+        }
+        for sql in [
+            "ALTER TABLE d.t ADD c INT /*!50000 references p (id) */",
+            "ALTER TABLE d.t DROP FOREIGN KEY f",
+            "ALTER TABLE d.t DROP CONSTRAINT f",
+            "ALTER TABLE d.t ENGINE = MyISAM",
+            "DROP TABLE d.t",
+        ] {
+            assert!(!keeps_foreign_keys(sql.as_bytes()), "{sql}");
+        }
+    }
 
     #[test]
     fn only_an_online_non_unique_index_admits_rows() {

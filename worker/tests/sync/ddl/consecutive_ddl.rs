@@ -99,3 +99,37 @@ async fn a_statement_in_a_series_costs_fewer_than_two_commits_of_records() -> Re
     assert!(records < 2 * TENANTS * STATEMENTS, "{records}");
     Ok(())
 }
+
+/// A list of all foreign keys takes seconds on a server with a database for each customer.
+#[tokio::test(flavor = "multi_thread")]
+async fn new_columns_and_indexes_do_not_list_the_foreign_keys_again() -> Result<()> {
+    const COLUMNS: u64 = 40;
+    let mut fixture = start_fixture(pairs::MARIADB_TO_MARIADB).await?;
+    let child = "CREATE TABLE shop.child (id INT PRIMARY KEY, parent INT, \
+                 FOREIGN KEY (parent) REFERENCES shop.parent (id) ON DELETE CASCADE)";
+    fixture.source.run(&["CREATE TABLE shop.parent (id INT PRIMARY KEY)", child]).await?;
+
+    for n in 0..COLUMNS {
+        let statements = [
+            format!("ALTER TABLE shop.child ADD COLUMN c{n} INT"),
+            format!("CREATE INDEX i{n} ON shop.child (c{n})"),
+            format!("INSERT INTO shop.parent VALUES ({n})"),
+            format!("INSERT INTO shop.child (id, parent) VALUES ({n}, {n})"),
+            format!("DELETE FROM shop.parent WHERE id = {n} AND id % 2 = 0"),
+        ];
+        fixture.source.run(&statements.each_ref().map(String::as_str)).await?;
+    }
+
+    fixture.target.run(&["SET GLOBAL log_output = 'TABLE', general_log = ON"]).await?;
+    fixture.start_worker()?;
+    let _leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture.wait_caught_up().await?;
+
+    let diff = fixture.compare(&["shop"]).await?;
+    ensure!(diff.is_equal(), "{diff}");
+    let count_lists = "SELECT COUNT(*) FROM mysql.general_log \
+                       WHERE user_host LIKE 'dm_target%' AND argument LIKE '%REFERENTIAL_CONSTRAINTS%NOT IN%'";
+    let lists: u64 = fixture.target.value(count_lists).await?;
+    assert!((1..COLUMNS / 2).contains(&lists), "{lists} lists for {} statements", 2 * COLUMNS);
+    Ok(())
+}

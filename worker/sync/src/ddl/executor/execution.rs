@@ -3,7 +3,7 @@ use dm_schema::TableName;
 use dm_target::{ConcurrentDdl, DdlStep, TxnId};
 use dm_worker_core::{
     checkpoint::PendingDdl,
-    tables::{SchemaTracker, table_number},
+    tables::{RunningDdl, SchemaTracker, table_number},
     target_server::OnlineLog,
     transaction::{OpenDdl, Transaction},
     verification::TableEvent,
@@ -14,7 +14,9 @@ use super::{DdlExecutor, plan_building::tables_existing_after};
 use crate::{
     apply_state::ApplyState,
     ddl::{
-        concurrency::allows_writes, cross_source_guard::check_other_sources, plan::Plan,
+        concurrency::{allows_writes, keeps_foreign_keys},
+        cross_source_guard::check_other_sources,
+        plan::Plan,
         table_events::table_events,
     },
     pending_operators::is_operator_step,
@@ -46,7 +48,11 @@ impl<'a> DdlExecutor<'a> {
             tables.clear();
         }
 
-        state.tables_mut().begin_ddl(affected, plan.pending.clone());
+        state.tables_mut().begin_ddl(RunningDdl {
+            targets: affected,
+            pending: plan.pending.clone(),
+            keeps_foreign_keys: plan.steps.iter().all(|step| keeps_foreign_keys(&step.sql)),
+        });
         self.checkpoint.positions.mark_hole(txn);
         self.record_intent(state, &plan).await?;
 
