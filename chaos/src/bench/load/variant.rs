@@ -1,6 +1,6 @@
 //! The settings with which raft-dm's load is measured, besides the defaults.
 use anyhow::Result;
-use dm_tests::{Database, SourceFile, TaskFile};
+use dm_tests::{Database, Flavor, Server, SourceFile, TARGET_USER, TaskFile};
 
 /// One change to the default settings of the task or of the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -22,6 +22,15 @@ pub enum Variant {
 
 impl Variant {
     pub(super) async fn configure_target(self, target: &Database) -> Result<()> {
+        if matches!(self, Self::NoTargetBinlog | Self::NoRedoLog) {
+            let skip_binlog = match (target.flavor(), target.server()) {
+                (Flavor::MariaDb, _) => "BINLOG ADMIN",
+                (_, Server::MySql57) => "SUPER",
+                _ => "SESSION_VARIABLES_ADMIN",
+            };
+            target.run(&[&format!("GRANT PROCESS, {skip_binlog} ON *.* TO {TARGET_USER}")]).await?;
+        }
+
         match self {
             Self::NoLocalInfile => target.run(&["SET GLOBAL local_infile = OFF"]).await,
             Self::NoRedoLog => target.run(&["ALTER INSTANCE DISABLE INNODB REDO_LOG"]).await,
