@@ -105,11 +105,13 @@ async fn a_promoted_replica_is_not_trusted_to_have_the_copied_rows() -> Result<(
     wait_until(TIMEOUT, "the finding", is_distrusted).await?;
     ensure!(!status().await?.contains(r#""synced": true"#));
     user.beside(&run, "cutover shop --dry-run --admin root")?.expect(1, &["may lack the rows"]).await?;
+    run.wait_for(&["Not ready"]).await?;
 
     user.beside(&run, "diff shop --repair --yes")?.expect(0, &[]).await?;
     assert_eq!(replica.value::<u32>("SELECT COUNT(*) FROM shop.orders").await?, 3);
     let is_synced = async || Ok(status().await?.contains(r#""synced": true"#));
     wait_until(TIMEOUT, "a synced task", is_synced).await?;
+    run.wait_for(&["Not ready", "is ready to switch"]).await?;
     run.interrupt(0).await.map(drop)
 }
 
