@@ -6,6 +6,7 @@ mod error_class;
 pub mod error_number;
 mod forward;
 mod greeting;
+mod known_variables;
 pub mod lockout;
 mod login;
 mod multi_statement;

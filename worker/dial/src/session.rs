@@ -8,6 +8,7 @@ use std::sync::Arc;
 use mysql_async::{Conn, Error, Opts, OptsBuilder, Row, ServerError};
 
 use crate::{
+    known_variables::{KnownVariables, VERSION, Variables},
     lockout::{AccountGate, MAX_PASSWORD_ERRORS, Policy, SHOW_ACCOUNT},
     login::log_in,
     multi_statement::{RowsOrError, query_until_error},
@@ -23,7 +24,7 @@ const FIRST_SETTINGS: &str = "SET NAMES utf8mb4, SESSION sql_select_limit = 1844
 /// The values of a variable with which raft-dm works correctly.
 #[derive(Debug, Clone, Copy)]
 enum AcceptedValues {
-    /// Any of these values, as `SHOW VARIABLES` prints them. The first replaces an unsuitable value.
+    /// Any of these values, as `SHOW VARIABLES` or SELECT prints them. The first replaces an unsuitable value.
     OneOf(&'static [&'static str]),
     /// This number or a larger number.
     AtLeast(u64),
@@ -88,7 +89,7 @@ const PINNED_VARIABLES: &[(&str, AcceptedValues)] = &[
 ];
 
 impl AcceptedValues {
-    /// Returns whether a variable can keep `value`, as printed by `SHOW VARIABLES`.
+    /// Returns whether a variable can keep `value`.
     fn accepts(self, value: &str) -> bool {
         match self {
             OneOf(values) => values.iter().any(|suitable| suitable.eq_ignore_ascii_case(value)),
@@ -166,18 +167,11 @@ pub async fn open(
     })
     .await?;
 
-    let names = PINNED_VARIABLES.iter().map(|(name, _)| *name).chain([MAX_PASSWORD_ERRORS]);
-    let names: Vec<String> = names.map(|name| format!("'{name}'")).collect();
-    let show = format!("SHOW SESSION VARIABLES WHERE Variable_name IN ({})", names.join(", "));
     let reads_policy = gate.is_policy_due();
-    let mut request = vec![FIRST_SETTINGS.to_owned(), show];
-    if reads_policy {
-        // It precedes the caller's statements, which may begin a transaction.
-        request.push(SHOW_ACCOUNT.to_owned());
-    }
-    request.extend_from_slice(statements);
-    let mut replies = query_until_error(&mut conn, &request).await?;
-    let inherited = collect_rows(replies.drain(..replies.len().min(2)))?.pop().unwrap_or_default();
+    // It precedes the caller's statements, which may begin a transaction.
+    let show_account = reads_policy.then(|| SHOW_ACCOUNT.to_owned());
+    let further = Vec::from_iter(show_account.into_iter().chain(statements.iter().cloned()));
+    let (inherited, mut replies) = read_variables(&mut conn, account, &further).await?;
 
     if reads_policy && !replies.is_empty() {
         let definition = replies.remove(0);
@@ -214,6 +208,51 @@ pub async fn open(
     Ok(Session { conn, results: collect_rows(replies)?, unpinned })
 }
 
+/// Reads the pinned variables that the server has, and runs the `further` statements in the same request. Returns the
+/// variables, and the replies to those statements. The request is repeated if the address has come to lead to another release.
+async fn read_variables(
+    conn: &mut Conn,
+    account: Account<'_>,
+    further: &[String],
+) -> Result<(Variables, Vec<RowsOrError>), Error> {
+    let address = (account.host.to_owned(), account.port);
+    if let Some(known) = KnownVariables::of(&address) {
+        match read_before(conn, known.select_sql(), further).await {
+            Ok((rows, replies)) => {
+                let values = rows.iter().flat_map(|row| (0..row.len()).map(|column| text(row, column)));
+                if let Some(variables) = known.name_values(values) {
+                    return Ok((variables, replies));
+                }
+            }
+            // Another release may lack a variable. Any other cause fails the next request too.
+            Err(Error::Server(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+
+    let names = PINNED_VARIABLES.iter().map(|(name, _)| *name).chain([MAX_PASSWORD_ERRORS, VERSION]);
+    let names: Vec<String> = names.map(|name| format!("'{name}'")).collect();
+    let show = format!("SHOW SESSION VARIABLES WHERE Variable_name IN ({})", names.join(", "));
+    let (rows, replies) = read_before(conn, show, further).await?;
+
+    let variables = Vec::from_iter(rows.iter().filter_map(|row| Some((text(row, 0)?, text(row, 1)?))));
+    KnownVariables::record(address, &variables);
+    Ok((variables, replies))
+}
+
+/// Sends [`FIRST_SETTINGS`], `query` and the `further` statements in one request. Returns the rows of `query`, and the
+/// replies to those statements.
+async fn read_before(
+    conn: &mut Conn,
+    query: String,
+    further: &[String],
+) -> Result<(Vec<Row>, Vec<RowsOrError>), Error> {
+    let request = [&[FIRST_SETTINGS.to_owned(), query], further].concat();
+    let mut replies = query_until_error(conn, &request).await?;
+    let rows = collect_rows(replies.drain(..replies.len().min(2)))?.pop().unwrap_or_default();
+    Ok((rows, replies))
+}
+
 /// Returns the rows of each statement, or the first server error.
 fn collect_rows(replies: impl IntoIterator<Item = RowsOrError>) -> Result<Vec<Vec<Row>>, Error> {
     Ok(replies.into_iter().collect::<Result<_, _>>()?)
@@ -224,11 +263,10 @@ fn text(row: &Row, index: usize) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Returns the account's lockout policy, given the results of [`SHOW_ACCOUNT`] and of `SHOW VARIABLES`.
-fn read_policy(definition: &[Row], variables: &[Row]) -> Option<Policy> {
-    let limit = variables.iter().find(|row| text(row, 0).is_some_and(|name| name == MAX_PASSWORD_ERRORS));
-    let limit = limit.and_then(|row| text(row, 1));
-    Some(Policy::parse(&text(definition.first()?, 0)?, limit.as_deref()))
+/// Returns the account's lockout policy, given the result of [`SHOW_ACCOUNT`].
+fn read_policy(definition: &[Row], variables: &Variables) -> Option<Policy> {
+    let limit = variables.iter().find(|(name, _)| name == MAX_PASSWORD_ERRORS);
+    Some(Policy::parse(&text(definition.first()?, 0)?, limit.map(|(_, value)| value.as_str())))
 }
 
 /// A variable that the session has inherited with an unsuitable value.
@@ -239,12 +277,10 @@ struct PendingSetting {
     wanted: String,
 }
 
-/// Returns the variables that have to change, given the result of `SHOW VARIABLES`.
-fn unsuitable_variables(inherited: Vec<Row>) -> Vec<PendingSetting> {
+/// Returns those of the `inherited` variables that have to change.
+fn unsuitable_variables(inherited: Variables) -> Vec<PendingSetting> {
     let mut pending = Vec::new();
-    for row in inherited {
-        let Some(name) = text(&row, 0) else { continue };
-        let Some(value) = text(&row, 1) else { continue };
+    for (name, value) in inherited {
         let pinned = PINNED_VARIABLES.iter().find(|(variable, _)| variable.eq_ignore_ascii_case(&name));
         if let Some(&(variable, accepted)) = pinned
             && !accepted.accepts(&value)

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod compression;
+mod variables;
 
 use std::time::Duration;
 
