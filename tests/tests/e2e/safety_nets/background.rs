@@ -24,6 +24,13 @@ async fn wait_for_advance(migration: &Migration) -> Result<()> {
     .await
 }
 
+/// Waits until `count` passes have ended. With a share of 2%, a pass takes 50 times as long as its queries, which is
+/// more than two minutes on a busy machine.
+async fn wait_for_slow_passes(migration: &Migration, count: usize) -> Result<()> {
+    let have_ended = async || Ok(migration.cluster.background_log()?.passes >= count);
+    wait_until(2 * TIMEOUT, "the end of a pass", have_ended).await
+}
+
 /// Kills the task's idle connections to the source until the verification has logged `count` interruptions.
 async fn interrupt_until(migration: &Migration, count: usize) -> Result<()> {
     let idle = format!(
@@ -113,9 +120,9 @@ async fn its_progress_within_a_table_survives_a_failover() -> Result<()> {
             m.kill_worker().await?;
 
             // The pass does not read the first row again, so only the next one misses it.
-            wait_until(TIMEOUT, "the end of the pass", async || Ok(m.cluster.background_log()?.passes > 0))
-                .await?;
+            wait_for_slow_passes(m, 1).await?;
             wait_for_text(m, "(1 missing").await?;
+            wait_for_slow_passes(m, 2).await?;
             wait_for_text(m, "(2 missing").await.map(drop)
         })
         .await
