@@ -34,11 +34,11 @@ pub struct Options {
     /// The number of row changes in each backlog. Runs with durable flushing use a tenth of it.
     #[arg(long, default_value_t = 1_000_000)]
     pub rows: u32,
-    /// Run only the backlogs whose name contains this text, and skip the lag measurement.
+    /// Run only the backlogs whose name contains this text, or only the lag measurement with `lag`.
     #[arg(long)]
     pub only: Option<String>,
-    /// Skip the replicas and the lag measurement. Implied by `--distance` and `--bandwidth`, which would not
-    /// slow the replicas down.
+    /// Skip the replicas and, without `--only lag`, the lag measurement. Implied by `--distance` and `--bandwidth`,
+    /// which would not slow the replicas down.
     #[arg(long)]
     pub no_rivals: bool,
     /// Use the compressed protocol with both servers.
@@ -157,7 +157,10 @@ async fn measure(
         conn.query_drop("STOP REPLICA").await?;
     }
 
-    print_backlog_header();
+    let is_lag_only = options.only.as_deref() == Some("lag");
+    if !is_lag_only {
+        print_backlog_header();
+    }
 
     let flushes = match (setting.default_servers, replicas.is_empty()) {
         (true, _) => vec![("default", [1, u8::from(deployment.target.flavor() == Flavor::MySql)], rows)],
@@ -185,7 +188,7 @@ async fn measure(
         }
     }
 
-    if options.only.is_none() && !replicas.is_empty() {
+    if is_lag_only || (options.only.is_none() && !replicas.is_empty()) {
         measure_lags(deployment, replicas, &mut conns).await?;
     }
     for target in replicas.iter().chain([&deployment.target]) {
