@@ -31,6 +31,17 @@ async fn wait_for_refusals(f: &Fixture) -> Result<()> {
     .await
 }
 
+async fn wait_for_searches(f: &Fixture) -> Result<()> {
+    wait_until(TIMEOUT, "a search for another worker for each source", async || {
+        for task in TASKS {
+            let status = f.cluster.dmctl(&["query-status", task]).await?.stdout;
+            ensure!(status.contains("the source was not moved"), "{status}");
+        }
+        Ok(true)
+    })
+    .await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_changed_password_costs_the_whole_cluster_three_failed_logins() -> Result<()> {
     let cluster = ClusterOptions { masters: 3, workers: 5, ..ClusterOptions::default() };
@@ -136,6 +147,11 @@ async fn change_password_of_four_workers(f: &mut Fixture) -> Result<()> {
         ensure!(f.target.failed_logins().await? == 4, "after {command:?}");
         ensure!(output.stdout.contains("it has 4; the next one locks it"), "{output:?}");
     }
+
+    // The leader's search for another worker costs no attempt. It must end here, because the new password resets the
+    // server's count, and a probe that is still under way could then try the previous password.
+    wait_for_searches(f).await?;
+    ensure!(f.target.failed_logins().await? == 4, "after the searches");
 
     let password = f.cluster.write("password", "rotated\n")?.display().to_string();
     for task in TASKS {

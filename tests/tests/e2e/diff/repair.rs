@@ -35,33 +35,6 @@ async fn unique_values_that_are_swapped_between_distant_rows_are_repaired() -> R
     .await
 }
 
-/// Rows are never inserted again and are rarely updated twice, so a stale write of a repair stays visible.
-fn update_and_delete(random: &mut StdRng, _: u64) -> String {
-    let (updated, deleted) = (random.random_range(1..10_000), random.random_range(1..10_000));
-    format!("BEGIN; UPDATE t SET v = v + 1 WHERE id = {updated}; DELETE FROM t WHERE id = {deleted}; COMMIT")
-}
-
-#[tokio::test]
-async fn a_repair_neither_overwrites_newer_changes_nor_revives_deleted_rows() -> Result<()> {
-    with_migration(between(pairs::MYSQL_80_TO_MARIADB), async |m| {
-        execute(&m.source, &keyed("t", 10_000)).await?;
-        m.start_task().await?;
-        let writers = start_writers(m, 1, &[update_and_delete, update_and_delete]).await?;
-        let mut target = connect(&m.target).await?;
-        for round in 0..3 {
-            commit(&mut target, &format!("DELETE FROM t WHERE id % 3 = {round}")).await?;
-            commit(&mut target, "UPDATE t SET v = -1").await?;
-            let report = m.repair().await?;
-            report.assert_equal()?;
-            ensure!(report.json["repaired"].as_u64() > Some(0), "{report}");
-            ensure!(count(&m.target, "t WHERE v = -1").await? == 0, "damaged rows remain: {report}");
-            m.diff(&[]).await?.assert_equal()?;
-        }
-        finish_writers(m, writers).await.map(drop)
-    })
-    .await
-}
-
 #[tokio::test]
 async fn a_repair_restores_the_rows_of_a_skipped_transaction() -> Result<()> {
     with_migration(any_servers(), async |m| {
@@ -108,6 +81,39 @@ async fn the_status_after_a_repair_includes_the_tables_that_are_still_not_equal(
         Ok(())
     })
     .await
+}
+
+mod heavy {
+    use super::*;
+
+    /// Rows are never inserted again and are rarely updated twice, so a stale write of a repair stays visible.
+    fn update_and_delete(random: &mut StdRng, _: u64) -> String {
+        let (updated, deleted) = (random.random_range(1..10_000), random.random_range(1..10_000));
+        format!(
+            "BEGIN; UPDATE t SET v = v + 1 WHERE id = {updated}; DELETE FROM t WHERE id = {deleted}; COMMIT"
+        )
+    }
+
+    #[tokio::test]
+    async fn a_repair_neither_overwrites_newer_changes_nor_revives_deleted_rows() -> Result<()> {
+        with_migration(between(pairs::MYSQL_80_TO_MARIADB), async |m| {
+            execute(&m.source, &keyed("t", 10_000)).await?;
+            m.start_task().await?;
+            let writers = start_writers(m, 1, &[update_and_delete, update_and_delete]).await?;
+            let mut target = connect(&m.target).await?;
+            for round in 0..3 {
+                commit(&mut target, &format!("DELETE FROM t WHERE id % 3 = {round}")).await?;
+                commit(&mut target, "UPDATE t SET v = -1").await?;
+                let report = m.repair().await?;
+                report.assert_equal()?;
+                ensure!(report.json["repaired"].as_u64() > Some(0), "{report}");
+                ensure!(count(&m.target, "t WHERE v = -1").await? == 0, "damaged rows remain: {report}");
+                m.diff(&[]).await?.assert_equal()?;
+            }
+            finish_writers(m, writers).await.map(drop)
+        })
+        .await
+    }
 }
 
 mod smoke {

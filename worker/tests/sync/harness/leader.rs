@@ -90,7 +90,8 @@ impl Leader {
                         _ = pings.tick() => {
                             id += 1;
                             let ping = down::Body::Ping(Ping { id, ..Ping::default() });
-                            if send(&state, &down, |_| Some(ping)).await.is_err() { return }
+                            // A ping fails only if the session has ended. The first branch must still read the reason.
+                            send(&state, &down, |_| Some(ping)).await.ok();
                         }
                     }
                 }
