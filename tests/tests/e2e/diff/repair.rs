@@ -88,7 +88,8 @@ mod heavy {
 
     /// Rows are never inserted again and are rarely updated twice, so a stale write of a repair stays visible.
     fn update_and_delete(random: &mut StdRng, _: u64) -> String {
-        let (updated, deleted) = (random.random_range(1..10_000), random.random_range(1..10_000));
+        let updated = random.random_range(1..10_000);
+        let deleted = random.random_range(1..10_000);
         format!(
             "BEGIN; UPDATE t SET v = v + 1 WHERE id = {updated}; DELETE FROM t WHERE id = {deleted}; COMMIT"
         )
