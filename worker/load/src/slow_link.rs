@@ -18,6 +18,9 @@ use crate::attempt::Load;
 const PROBE_BYTES: u64 = 512 << 10;
 /// A link is saturated if the load copies this much during one transfer of the probe.
 const SATURATED_BYTES: u64 = PROBE_BYTES * 3 / 2;
+/// A busy CPU can delay a transfer by tens of milliseconds, during which a fast load copies more than
+/// `SATURATED_BYTES`. A link that carries the probe in less time than this is too fast to gain much from compression.
+const MIN_SLOW_TRANSFER: Duration = Duration::from_millis(70);
 /// All of these transfers must be slow. The first also opens the TCP window, and any may be delayed by a busy CPU.
 const TRANSFERS: usize = 3;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -112,11 +115,18 @@ async fn are_transfers_slow(conn: &mut Conn, link: Link, rate: f64) -> mysql_asy
         let started = Instant::now();
         conn.query_drop(statement.as_str()).await?;
         let transfer_time = started.elapsed().saturating_sub(round_trip);
-        if transfer_time.as_secs_f64() * rate < SATURATED_BYTES as f64 {
+        debug!(?transfer_time, rate, "measured the link");
+        if !is_slow_transfer(transfer_time, rate) {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+/// Returns whether a transfer of the probe had to share the link with a load of `rate` bytes per second.
+fn is_slow_transfer(transfer_time: Duration, rate: f64) -> bool {
+    let copied_meanwhile = transfer_time.as_secs_f64() * rate;
+    transfer_time >= MIN_SLOW_TRANSFER && copied_meanwhile >= SATURATED_BYTES as f64
 }
 
 /// Returns the text for the status, which is empty if no link is saturated.
@@ -131,4 +141,26 @@ fn describe(is_source_slow: bool, is_target_slow: bool) -> String {
         "the load is waiting for the network link to {server}; compress the traffic with the flag --compress of \
          migrate, or with `compress: true` in {blocks}"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MEGABYTE: f64 = 1e6;
+
+    #[test]
+    fn a_transfer_that_shares_a_full_link_is_slow() {
+        assert!(is_slow_transfer(Duration::from_millis(200), 12.0 * MEGABYTE));
+    }
+
+    #[test]
+    fn a_busy_cpu_does_not_make_the_link_of_a_fast_load_slow() {
+        assert!(!is_slow_transfer(Duration::from_millis(30), 60.0 * MEGABYTE));
+    }
+
+    #[test]
+    fn a_link_that_a_throttled_load_does_not_fill_is_not_slow() {
+        assert!(!is_slow_transfer(Duration::from_millis(200), MEGABYTE));
+    }
 }
