@@ -1,7 +1,7 @@
-//! Remembers which variables a MySQL server has, so that a new session can read them without `SHOW VARIABLES`.
+//! Remembers which variables a server has, so that a new session can read them without `SHOW VARIABLES`.
 //!
-//! MySQL formats all its variables for that statement, whatever its condition. That costs it about a millisecond of CPU
-//! time for each new connection, and a takeover opens more than twenty.
+//! MySQL and MariaDB format all their variables for that statement, whatever its condition. That costs them about a
+//! millisecond of CPU time for each new connection, and a takeover opens more than twenty.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -39,14 +39,14 @@ impl KnownVariables {
         };
     }
 
-    /// Returns `None` for another product than MySQL, and for names that would need quoting.
+    /// Returns `None` for names that would need quoting, and for TiDB, whose SELECT of these variables is untested.
     fn from_shown(shown: &Variables) -> Option<Self> {
         let version = version_in(shown)?;
-        let is_mysql = !version.contains("MariaDB") && !version.contains("TiDB");
+        let is_tidb = version.contains("TiDB");
 
         let names = Vec::from_iter(shown.iter().map(|(name, _)| name.clone()));
         let is_plain = |name: &String| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-        (is_mysql && names.iter().all(is_plain)).then(|| Self { version: version.to_owned(), names })
+        (!is_tidb && names.iter().all(is_plain)).then(|| Self { version: version.to_owned(), names })
     }
 
     /// Returns the query for one row with the current values.

@@ -22,7 +22,7 @@ async fn has_shown_variables(conn: &mut Conn) -> Result<bool> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_session_corrects_new_global_values_without_showing_the_variables() -> Result<()> {
-    for server in [Server::MySql57, Server::MySql80] {
+    for server in [Server::MySql57, Server::MySql80, Server::MariaDb] {
         let database = Database::start(server, DatabaseOptions::default()).await?;
         let address = Proxy::start(database.port()).await?;
         assert!(has_shown_variables(&mut open_through(&address, &database).await?).await?);
@@ -38,6 +38,30 @@ async fn a_later_session_corrects_new_global_values_without_showing_the_variable
         let values =
             third.query_first("SELECT @@sql_safe_updates, @@wait_timeout, @@completion_type").await?;
         assert_eq!(values, Some((0, 60, "NO_CHAIN".to_owned())), "{server}");
+        assert!(!has_shown_variables(&mut third).await?, "{server}");
+    }
+    Ok(())
+}
+
+/// SELECT and `SHOW VARIABLES` need not print these types of variables alike.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_session_corrects_the_variables_that_only_mariadb_has() -> Result<()> {
+    const HARMFUL: &str = "SET GLOBAL system_versioning_asof = '2020-01-01', \
+        GLOBAL enforce_storage_engine = 'MyISAM', GLOBAL default_regex_flags = 'DOTALL'";
+    const VALUES: &str = "SELECT CONCAT_WS(' ', @@system_versioning_asof, @@enforce_storage_engine, \
+        LENGTH(@@default_regex_flags))";
+
+    for server in [Server::MariaDb105, Server::MariaDb, Server::MariaDb118] {
+        let database = Database::start(server, DatabaseOptions::default()).await?;
+        let address = Proxy::start(database.port()).await?;
+        open_through(&address, &database).await?;
+
+        let mut second = open_through(&address, &database).await?;
+        assert_eq!(second.query_first("SELECT @runs").await?, Some(1), "{server}");
+
+        database.run(&[HARMFUL]).await?;
+        let mut third = open_through(&address, &database).await?;
+        assert_eq!(third.query_first(VALUES).await?, Some("DEFAULT InnoDB 0".to_owned()), "{server}");
         assert!(!has_shown_variables(&mut third).await?, "{server}");
     }
     Ok(())
