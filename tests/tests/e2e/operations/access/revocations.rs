@@ -249,13 +249,13 @@ async fn removals_survive_an_outage_and_a_restore_and_the_ca_is_a_way_back_in() 
     site.assert_prints(&request("cluster/users/eve/user", host, client_port, "/status"), &[REVOKED]).await?;
     const LOST_REVOCATIONS: &str = "the masters have lost revocations";
     let doctor = format!("{as_rescue}; dmctl doctor || true");
-    site.wait_for(&doctor, LOST_REVOCATIONS).await?;
+    // Only a run that reaches the worker has the finding, so the advice is taken from that run.
+    site.wait_for(&format!("{{ {doctor}; }} | tee findings"), LOST_REVOCATIONS).await?;
     site.assert_prints(&request("lost-admin/user", host, worker_port, "/status"), &[REVOKED]).await?;
 
     // The first key is revoked again with the command of the finding, and the others from the directory.
-    let advised = format!(
-        "{as_rescue}; $({{ dmctl doctor || true; }} | grep -o 'dmctl cluster revoke [0-9a-f ]*' | cut -d' ' -f1-4)"
-    );
+    let advised =
+        format!("{as_rescue}; $(grep -o 'dmctl cluster revoke [0-9a-f ]*' findings | cut -d' ' -f1-4)");
     site.assert_prints(&advised, &["Revoked the key"]).await?;
     site.assert_prints(&format!("{as_rescue}; {finish}"), &["(3) are revoked"]).await?;
     assert_all_revoked(&site, &lost).await?;
