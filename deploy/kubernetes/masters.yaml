@@ -69,7 +69,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
       containers:
         - name: dm-master
-          image: localhost/raft-dm:0.4.0
+          image: localhost/raft-dm:0.5.0
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

@@ -58,7 +58,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: worker}
       containers:
         - name: dm-worker
-          image: localhost/raft-dm:0.4.0
+          image: localhost/raft-dm:0.5.0
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

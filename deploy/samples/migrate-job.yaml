@@ -30,7 +30,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: migrate
-          image: localhost/raft-dm:0.4.0
+          image: localhost/raft-dm:0.5.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
