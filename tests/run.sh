@@ -136,6 +136,7 @@ within_time_limit() {
 install_servers() {
     ./deploy/test-tools/conda-install.sh
     cargo nextest --version >/dev/null 2>&1 || ./deploy/test-tools/conda-install.sh nextest
+    [ -z "$gate$full$extended" ] || ./deploy/test-tools/conda-install.sh mdbook
     # debootstrap uses one core.
     if [ -n "$gate$full" ]; then
         echo mysql mariadb-10.5 mariadb-11.8 | xargs --max-args=1 --max-procs=3 ./deploy/test-tools/server-root.sh
@@ -179,7 +180,7 @@ trap 'exit 143' TERM HUP
 if [ -n "$install" ]; then
     begin 'install'
     [ -z "$lint" ] || ./deploy/test-tools/install-deps.sh --lint
-    [ -z "$lint" ] || ./deploy/test-tools/conda-install.sh helm
+    [ -z "$lint" ] || ./deploy/test-tools/conda-install.sh helm cargo-deny actionlint
     if [ -n "$test" ]; then
         if [ -n "$gate$full" ]; then
             ./deploy/test-tools/install-deps.sh --full
@@ -212,6 +213,8 @@ if [ -n "$lint" ]; then
     fi
     git grep -lE '^#!.*(ba|/)sh$' -- ':!*.rs' ':!*.md' | xargs shellcheck --external-sources --check-sourced
     ./deploy/helm/render.sh --check
+    "$RAFT_DM_CACHE/conda/actionlint/bin/actionlint"
+    "$RAFT_DM_CACHE/conda/cargo-deny/bin/cargo-deny" --locked check --config .config/deny.toml licenses sources bans
     ruff=$(./deploy/test-tools/python-tool.sh ruff)
     "$ruff" check --no-cache --quiet --extend-select ANN deploy
     "$ruff" format --no-cache --quiet --check --line-length 110 deploy/test-tools/*.py

@@ -1,7 +1,8 @@
 #!/bin/sh
 # Installs programs from conda-forge into ${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/conda/NAME. Needs no root.
 #   deploy/test-tools/conda-install.sh [NAME...]
-# The names are mysql-5.7, mysql-8.0 and mysql-8.4 (the default), nextest, helm (version 3), helm-4 and kubernetes.
+# The names are mysql-5.7, mysql-8.0 and mysql-8.4 (the default), nextest, helm (version 3), helm-4, kubernetes, mdbook,
+# cargo-deny and actionlint.
 # Uses micromamba or conda if one is on PATH, otherwise py-rattler from PyPI. Safe to run again, and concurrently.
 set -eu
 
@@ -53,6 +54,9 @@ for name; do
             install_packages "$name" 'kubelet --version' kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 \
                 etcd coredns
             ;;
-        *) echo "unknown name $name; use mysql-5.7, mysql-8.0, mysql-8.4, nextest, helm, helm-4 or kubernetes" >&2; exit 2 ;;
+        mdbook) install_packages "$name" 'mdbook --version' mdbook=0.5 mdbook-mermaid=0.17 ;;
+        cargo-deny) install_packages "$name" 'cargo-deny --version' cargo-deny=0.19 ;;
+        actionlint) install_packages "$name" 'actionlint --version' actionlint=1.7 ;;
+        *) echo "unknown name $name; the first lines of $0 list the names" >&2; exit 2 ;;
     esac
 done
