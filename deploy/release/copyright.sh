@@ -4,7 +4,7 @@
 make_copyright() {
     local crate directory file sum
     local -A seen=()
-    cargo tree --locked "${packages[@]}" --edges normal,no-proc-macro --prefix none --format '{p}' \
+    cargo tree --locked "${packages[@]}" --target "$target" --edges normal,no-proc-macro --prefix none --format '{p}' \
         | cut -d ' ' -f 1,2 | sort -u >"$work/linked"
     jq -r --rawfile linked "$work/linked" '
         .packages[] | select(.source and ("\(.name) v\(.version)" | IN($linked | split("\n")[])))
@@ -25,6 +25,11 @@ The programs are linked statically with:
 
 END
         cut -f 1 "$work/crates" | sed 's/^/  /'
+        [ ! -d "$work/site" ] || cat <<END
+
+The manual in html also contains mdBook's theme (MPL-2.0), Mermaid, elasticlunr.js, mark.js and clipboard.js (MIT),
+highlight.js (BSD-3-Clause), icons of Font Awesome Free (CC-BY-4.0), and the fonts whose licences are in html/fonts.
+END
         while IFS=$'\t' read -r crate directory; do
             for file in "$directory"/{LICEN[CS]E,COPYING,COPYRIGHT,NOTICE,[Ll]icen[cs]e}*; do
                 [ -f "$file" ] || continue

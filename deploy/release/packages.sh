@@ -1,6 +1,14 @@
 # shellcheck shell=bash disable=SC2154
 # Part of deploy/release.sh: tarball, Debian package and image, in $work/out.
 
+make_site() {
+    if deploy/manual.sh --available; then
+        deploy/manual.sh --out "$work/site" >/dev/null
+    else
+        echo "The manual is included only as Markdown, because its site needs mdBook: ./deploy/manual.sh installs it"
+    fi
+}
+
 # Collects the files that the tarball and the package share, laid out as under /usr.
 make_tree() {
     local program tree=$work/$name
@@ -12,10 +20,10 @@ make_tree() {
     cp deploy/systemd/*.service "$tree/lib/systemd/system"
     cp deploy/systemd/raft-dm.sysusers "$tree/lib/sysusers.d/raft-dm.conf"
     for program in "${programs[@]}"; do
-        "$tree/bin/$program" man "$share/man/man1" >/dev/null
-        "$tree/bin/$program" completion bash >"$share/bash-completion/completions/$program"
-        "$tree/bin/$program" completion zsh >"$share/zsh/vendor-completions/_$program"
-        "$tree/bin/$program" completion fish >"$share/fish/vendor_completions.d/$program.fish"
+        run_program "$program" man "$share/man/man1" >/dev/null
+        run_program "$program" completion bash >"$share/bash-completion/completions/$program"
+        run_program "$program" completion zsh >"$share/zsh/vendor-completions/_$program"
+        run_program "$program" completion fish >"$share/fish/vendor_completions.d/$program.fish"
     done
     gzip -9n "$share"/man/man1/*
 
@@ -24,13 +32,14 @@ make_tree() {
     mkdir "$share/raft-dm/helm"
     cp -r deploy/helm/raft-dm "$share/raft-dm/helm"
     [ ! -d deploy/monitoring ] || cp -r deploy/monitoring "$share/raft-dm"
-    "$tree/bin/dm-master" --print-sample-config >"$share/raft-dm/samples/dm-master.toml"
-    "$tree/bin/dm-worker" --print-sample-config >"$share/raft-dm/samples/dm-worker.toml"
-    "$tree/bin/dmctl" operate-source --print-sample-config >"$share/raft-dm/samples/source.yaml"
+    run_program dm-master --print-sample-config >"$share/raft-dm/samples/dm-master.toml"
+    run_program dm-worker --print-sample-config >"$share/raft-dm/samples/dm-worker.toml"
+    run_program dmctl operate-source --print-sample-config >"$share/raft-dm/samples/source.yaml"
     sed -i "s|image: localhost/raft-dm:.*|image: localhost/raft-dm:$version|" "$share"/raft-dm/{kubernetes,samples}/*.yaml
     sed -i -E "s/^(version|appVersion): .*/\\1: $version/" "$share/raft-dm/helm/raft-dm/Chart.yaml"
 
-    cp -r README.md CHANGELOG.md docs "$work/copyright" "$doc"
+    cp -r README.md CHANGELOG.md SECURITY.md docs "$work/copyright" "$doc"
+    [ ! -d "$work/site" ] || cp -r "$work/site" "$doc/html"
     chmod -R u=rwX,go=rX "$tree"
 }
 
@@ -48,8 +57,7 @@ make_tarball() {
 }
 
 make_debian_package() {
-    local root=$work/debian architecture maintainer
-    architecture=$(dpkg --print-architecture)
+    local root=$work/debian maintainer
     maintainer=${RAFT_DM_MAINTAINER:-raft-dm maintainers <raft-dm@example.invalid>}
     mkdir -p "$root"/{DEBIAN,etc/raft-dm,var/lib/raft-dm}
     cp -rl "$work/$name" "$root/usr"
@@ -76,6 +84,10 @@ make_image() {
     rm -f "$work/image/bin/dm-chaos"
     build_image programs ''
 
+    if [ ${#emulator[@]} -gt 0 ]; then
+        echo "The image for hooks is not built, because apt has no packages for $architecture: build it on such a machine"
+        return
+    fi
     local command root=$work/image/hooks-root status=0
     deploy/release/unpack-packages.sh "$root" busybox socat mariadb-client-core || status=$?
     # Only apt's own exit code means that the packages are unavailable. Any other failure must end the release.
@@ -98,6 +110,7 @@ build_image() {
     # A separate store leaves the machine's images unchanged.
     local buildah=(buildah --root "$work/storage" --runroot "$work/run" --storage-driver vfs)
     "${buildah[@]}" build --quiet --isolation chroot --timestamp "$epoch" --tag "$tag" --target "$stage" \
+        --arch "$architecture" \
         --label "org.opencontainers.image.version=$version" --file deploy/container/Containerfile "$work/image" >/dev/null
     # The archive has the format of `docker save`. Older versions of buildah cannot read it compressed.
     "${buildah[@]}" push --quiet "$tag" "docker-archive:$work/out/$name-image$suffix.tar:$tag"

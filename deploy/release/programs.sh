@@ -3,17 +3,18 @@
 
 make_static_programs() {
     local program directory=$prebuilt
-    local cargo=(cargo build --locked --release "${packages[@]}")
-    [ ${#build[@]} -eq 0 ] || cargo=("${build[@]}")
     if [ -z "$prebuilt" ]; then
-        # With --target, the flag does not apply to procedural macros, which cannot be linked statically.
-        RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" "${cargo[@]}" --target "$host" \
-            --message-format json-render-diagnostics >"$work/build.json"
-        directory=$(jq -r '.executable // "" | select(endswith("/dmctl")) | rtrimstr("/dmctl")' "$work/build.json")
+        directory=$(deploy/release/build-programs.sh "$target" "${build[@]}")
     fi
+
     # With --programs or --from-build, the release may consist of the other three programs.
     [ -e "$directory/dm-chaos" ] || programs=(dm-master dm-worker dmctl)
     for program in "${programs[@]}"; do
         cp "$directory/$program" "$work/bin"
     done
+}
+
+# Runs one of the release's programs, which may be built for another processor.
+run_program() {
+    "${emulator[@]}" "$work/bin/$1" "${@:2}"
 }

@@ -5,10 +5,9 @@ use dm_tests::Scratch;
 
 use super::{PROGRAMS, command::run_shell, workspace_dir};
 
-/// Returns the manifest's lines between `from` and `to`, without comments and without the settings of the
-/// test tools.
-fn manifest_settings<'a>(manifest: &'a str, from: &str, to: &str) -> Vec<&'a str> {
-    let section = manifest.lines().skip_while(|line| *line != from).skip(1).take_while(|line| *line != to);
+/// Returns the lines of the manifest's `table`, without comments and without the settings of the test tools.
+fn manifest_settings<'a>(manifest: &'a str, table: &str) -> Vec<&'a str> {
+    let section = manifest.lines().skip_while(|line| *line != table).skip(1).take_while(|line| !line.starts_with('['));
     let skipped = ["#", "dm-chaos ", "dm-tests."];
     section.filter(|line| !line.is_empty() && !skipped.iter().any(|start| line.starts_with(start))).collect()
 }
@@ -18,11 +17,12 @@ fn manifest_settings<'a>(manifest: &'a str, from: &str, to: &str) -> Vec<&'a str
 fn the_crate_raft_dm_has_the_settings_of_the_workspace() {
     let read = |path: &str| fs::read_to_string(workspace_dir().join(path)).unwrap();
     let (root, own) = (read("Cargo.toml"), read("deploy/raft-dm/Cargo.toml"));
-    let profile = |manifest| manifest_settings(manifest, "[profile.release]", "[profile.dist]");
-    assert!(!profile(&root).is_empty());
-    assert_eq!(profile(&own), profile(&root));
-    let package = manifest_settings(&own, "[package]", "[workspace]");
-    assert_eq!(package[2..], manifest_settings(&root, "[workspace.package]", "[workspace.dependencies]"));
+    for table in ["[profile.release]", "[profile.release.package]"] {
+        assert!(!manifest_settings(&root, table).is_empty(), "{table}");
+        assert_eq!(manifest_settings(&own, table), manifest_settings(&root, table));
+    }
+    let package = manifest_settings(&own, "[package]");
+    assert_eq!(package[2..], manifest_settings(&root, "[workspace.package]"));
     assert!(read("deploy/raft-dm/Cargo.lock") == read("Cargo.lock"), "the lock files differ");
 }
 

@@ -1,0 +1,20 @@
+#!/bin/bash
+# Compiles the static programs of a release, and prints their directory. release.sh and chaos.sh both call this script, so
+# that cargo compiles the programs only once for both.
+#   deploy/release/build-programs.sh TARGET [CARGO-OPTION...]
+#   deploy/release/build-programs.sh TARGET --from-build CARGO-COMMAND...
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+target=${1:?usage: build-programs.sh TARGET [CARGO-OPTION...]}
+shift
+if [ "${1:-}" = --from-build ]; then
+    cargo=("${@:2}")
+else
+    cargo=(cargo build --locked --release --package={dm-master,dm-worker,dmctl,dm-chaos} "$@")
+fi
+
+# With --target, the flag does not apply to procedural macros, which cannot be linked statically.
+RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" "${cargo[@]}" --target "$target" \
+    --message-format json-render-diagnostics \
+    | jq -r '.executable // "" | select(endswith("/dmctl")) | rtrimstr("/dmctl")'
