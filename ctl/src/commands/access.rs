@@ -148,7 +148,7 @@ fn next_steps(removals: &Removals, removal: &Removal) -> Result<Vec<String>, Err
     if removal.master.is_some() {
         lines.push(
             "It also has secret.key, so rotate the secret key first, as\n\
-             docs/guides/high-availability.md describes. Each user needs the new profile.toml."
+             docs/guides/operating-a-cluster.md describes. Each user needs the new profile.toml."
                 .to_owned(),
         );
     }

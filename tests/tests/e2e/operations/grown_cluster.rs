@@ -87,7 +87,7 @@ async fn the_restore_drill_of_the_manual_works_as_printed() -> Result<()> {
     source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
     fs::write(dir.join("source.yaml"), SourceFile::new("s1", &source).yaml())?;
     fs::write(dir.join("task.yaml"), TaskFile::new("shop", "s1", &target, &["shop"]).yaml())?;
-    let backup = first_script("docs/guides/high-availability.md", "## Backup")?;
+    let backup = first_script("docs/guides/operating-a-cluster.md", "## Backup")?;
     // Production changes after the backup, so a drill that queried production would find a difference.
     let production = format!(
         "dmctl cluster status --wait

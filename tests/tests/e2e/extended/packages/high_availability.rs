@@ -1,4 +1,4 @@
-//! Runs every command of docs/guides/high-availability.md and testing-your-cluster.md on hosts with systemd and ssh.
+//! Runs every command of the guides that set up, operate, upgrade and test a cluster, on hosts with systemd and ssh.
 use std::fs;
 
 use anyhow::Result;
@@ -43,7 +43,12 @@ async fn every_command_of_the_cluster_guide_works() {
 
     let mut checked = Vec::new();
     let mut first_key = String::new();
-    let guides = ["docs/guides/high-availability.md", "docs/guides/testing-your-cluster.md"];
+    let guides = [
+        "docs/guides/high-availability.md",
+        "docs/guides/operating-a-cluster.md",
+        "docs/guides/upgrading-raft-dm.md",
+        "docs/guides/testing-your-cluster.md",
+    ];
     for (heading, blocks) in guides.into_iter().flat_map(commands_by_heading) {
         if heading == "Masters" {
             let lose_disk =
