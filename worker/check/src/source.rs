@@ -149,13 +149,13 @@ fn source_check_failure(message: String, remedy: &str) -> Failure {
     Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(remedy)
 }
 
-/// Warns about an untested source version, and reports a failure if `server_id` is 0.
+/// Warns about an unsupported source version, and reports a failure if `server_id` is 0.
 pub(crate) fn check_version_and_server_id(identity: &ServerInfo, items: &mut CheckItems) {
     let oldest = if identity.is_mariadb() { [10, 2] } else { [5, 7] };
     if !identity.version_at_least(oldest) {
         items.warn(
             "version",
-            format!("source version {} is older than the oldest tested version", identity.version),
+            format!("source version {} is older than the oldest supported version", identity.version),
             "Use MySQL 5.7 or later, or MariaDB 10.2 or later.",
         );
     } else {

@@ -8,16 +8,15 @@ use crate::{context::CheckContext, items::CheckItems, long_snapshots::may_outlas
 
 pub(crate) const ITEM: &str = "version";
 
-/// Warns about the tables whose copy lasts long enough for many rows to become invisible to its snapshot.
+/// Warns about the tables whose scan lasts long enough for many rows to become invisible to its snapshot.
 pub(crate) async fn check_truncated_scans(
     context: &mut CheckContext<'_>,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
     let subtask = context.subtask;
     let source = context.servers.source;
-    if !matches!(subtask.task_mode, TaskMode::All | TaskMode::Full)
-        || !source.truncates_scans_of_other_clients()
-    {
+    // A task that starts from a backup copies nothing from the source, but its diffs scan the same ranges.
+    if subtask.task_mode == TaskMode::Load || !source.truncates_scans_of_other_clients() {
         return Ok(());
     }
 
@@ -33,7 +32,7 @@ pub(crate) async fn check_truncated_scans(
             ITEM,
             format!(
                 "on {}, a range scan can truncate the result of another client's query (MySQL Bug #33384537). \
-                 The copy and the diff make that more likely for the application's queries on {}",
+                 A copy or a diff makes that more likely for the application's queries on {}",
                 source.product_name(),
                 format_name_list(&large)
             ),

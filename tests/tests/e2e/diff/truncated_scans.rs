@@ -121,16 +121,25 @@ async fn the_pre_check_names_the_large_tables_of_an_affected_source() -> Result<
     for (pair, is_affected) in [(pairs::MYSQL_57_TO_80, true), (pairs::MYSQL_80_TO_84, false)] {
         with_migration(between(pair), async |m| {
             create_ledger(m, 2 * ACCOUNTS, "").await?;
-            let file = m.cluster.write("task.yaml", &m.task.yaml())?;
-            let output =
-                m.cluster.dmctl(&["check-task", &file.display().to_string()]).await?.success()?.to_string();
-            for expected in ["the application's queries on `shop`.`t`", "MySQL 5.7.37"] {
-                ensure!(output.contains(expected) == is_affected, "{output}");
+            // An incremental task copies nothing, but a switch needs its diff.
+            for mode in ["all", "incremental"] {
+                let mut task = m.task.clone();
+                mode.clone_into(&mut task.mode);
+                let file = m.cluster.write("task.yaml", &task.yaml())?;
+                let output = m
+                    .cluster
+                    .dmctl(&["check-task", &file.display().to_string()])
+                    .await?
+                    .success()?
+                    .to_string();
+                for expected in ["the application's queries on `shop`.`t`", "MySQL 5.7.37"] {
+                    ensure!(output.contains(expected) == is_affected, "{output}");
+                }
+                let is_listed = |table: &str| {
+                    ["on", ","].iter().any(|before| output.contains(&format!("{before} `shop`.`{table}`")))
+                };
+                ensure!(is_listed("t") == is_affected && !is_listed("n"), "{output}");
             }
-            let is_listed = |table: &str| {
-                ["on", ","].iter().any(|before| output.contains(&format!("{before} `shop`.`{table}`")))
-            };
-            ensure!(is_listed("t") == is_affected && !is_listed("n"), "{output}");
             Ok(())
         })
         .await?;
