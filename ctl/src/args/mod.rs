@@ -46,8 +46,8 @@ pub struct Root {
     /// Print the version and exit
     #[arg(short = 'V', long)]
     pub version: bool,
-    /// Output format. Default: the environment variable `DMCTL_OUTPUT`, else DM's output (`cutover`, `diff`
-    /// and `doctor`: auto).
+    /// Output format. Default: the environment variable `DMCTL_OUTPUT`, else DM's output (`check-queries`,
+    /// `cutover`, `diff` and `doctor`: auto).
     #[arg(long, global = true, value_enum, env = "DMCTL_OUTPUT", hide_env = true)]
     pub output: Option<OutputFormat>,
     /// Exit with 1 instead of DM's 0 if a response has `"result": false`. Default: the environment variable

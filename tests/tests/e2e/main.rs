@@ -31,6 +31,7 @@ mod library;
 mod load_statements;
 mod logins;
 mod maintenance;
+mod manual_site;
 mod master_latency;
 mod migrate;
 mod monitoring;

@@ -20,7 +20,8 @@ fn repository_files() -> Vec<String> {
         for entry in fs::read_dir(workspace().join(&directory)).expect("a directory").flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             let mut path = format!("{directory}{name}");
-            if (name.starts_with('.') && name != ".ci" && name != ".config") || path == "target" {
+            let is_hidden = name.starts_with('.') && ![".ci", ".config", ".github"].contains(&name.as_str());
+            if is_hidden || path == "target" {
                 continue;
             }
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {

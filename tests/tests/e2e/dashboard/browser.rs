@@ -23,7 +23,7 @@ const DESKTOP: (u32, u32) = (1280, 800);
 const PHONE: (u32, u32) = (375, 720);
 
 /// A headless browser with a fresh profile. Dropping it stops the browser.
-pub(super) struct Browser {
+pub(crate) struct Browser {
     driver: String,
     session: String,
     _processes: [ChildProcess; 2],
@@ -31,7 +31,7 @@ pub(super) struct Browser {
 }
 
 impl Browser {
-    pub(super) async fn start() -> Result<Self> {
+    pub(crate) async fn start() -> Result<Self> {
         Self::start_with(Scratch::new("browser")?).await
     }
 
@@ -96,12 +96,12 @@ impl Browser {
         self.devtools("Emulation.setTimezoneOverride", json!({"timezoneId": name})).await.map(drop)
     }
 
-    pub(super) async fn open(&self, url: &str) -> Result<()> {
+    pub(crate) async fn open(&self, url: &str) -> Result<()> {
         self.command("url", json!({"url": url})).await.map(drop)
     }
 
     /// Runs JavaScript in the page with `arguments`, and returns its result.
-    pub(super) async fn run_script(&self, script: &str, arguments: &[&str]) -> Result<Json> {
+    pub(crate) async fn run_script(&self, script: &str, arguments: &[&str]) -> Result<Json> {
         self.command("execute/sync", json!({"script": script, "args": arguments})).await
     }
 
@@ -127,7 +127,7 @@ impl Browser {
     }
 
     /// Waits until `script` returns `true`.
-    pub(super) async fn wait_for_script(&self, script: &str) -> Result<()> {
+    pub(crate) async fn wait_for_script(&self, script: &str) -> Result<()> {
         wait_until_value(WAIT_TIMEOUT, script, async || {
             ensure!(
                 self.run_script(script, &[]).await? == true,
@@ -153,7 +153,7 @@ impl Browser {
     }
 
     /// Clicks the button, link or option inside the selector `within` whose label starts with `text`.
-    pub(super) async fn click(&self, within: &str, text: &str) -> Result<()> {
+    pub(crate) async fn click(&self, within: &str, text: &str) -> Result<()> {
         let script = "return [...document.querySelectorAll(`${arguments[0]} :is(button, a, label.choice):not([aria-disabled=true])`)]
             .find(e => e.innerText.trim().startsWith(arguments[1]))";
         self.act_on_element(script, &[within, text], "click", json!({})).await

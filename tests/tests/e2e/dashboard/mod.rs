@@ -3,7 +3,7 @@
 
 mod access_control;
 mod advice_translations;
-mod browser;
+pub(crate) mod browser;
 mod cutover;
 mod diff;
 mod incidents;

@@ -2,11 +2,14 @@
 
 use std::ops::RangeInclusive;
 
-use dm_proto::error::{Code, Verdict, with_task};
+use dm_proto::error::{Code, Entry, Verdict, with_task};
 
-use super::page::{assert_page_up_to_date, capitalized, markdown_table};
+use super::page::{assert_page_up_to_date, capitalized};
 
 const HEAD: &str = "# Error codes
+
+Each code has a heading on this page, so you can link to one as `errors.md#10006`. If you have a symptom but no code, start with
+[troubleshooting](troubleshooting.md).
 
 Errors have the same format in logs, in `dmctl` and in the HTTP API:
 
@@ -14,12 +17,13 @@ Errors have the same format in logs, in `dmctl` and in the HTTP API:
 [code=20031:class=config:scope=internal:level=medium], Message: ..., RawCause: ..., Workaround: ...
 ```
 
-`Message` says what failed, and on which task, source, table or position. `RawCause` is the error of the database server or the operating system. `Workaround`
-says what to do, and may be more specific than this table.
+`Message` says what failed, and on which task, source, table or position. `RawCause` is the error of the database server or the
+operating system. `Workaround` says what to do, and may be more specific than this page.
 
-A task retries by itself after the errors that are marked as *retried*. After any other error, it stays failed until you fix the cause and run
-`dmctl resume-task`, and a rejected request will be rejected again.
+A task retries automatically after the errors that are marked as *retried*. After any other error, the task stays failed until you
+fix the cause and run `dmctl resume-task`. A rejected command will be rejected again.
 
+## Errors of tasks and commands
 ";
 
 /// The advice for these errors only inverts their meaning, so the page omits it.
@@ -28,25 +32,32 @@ const FILE_ERRORS_HEAD: &str = "
 ## Errors in task and source files
 
 The error names the key, and says how to correct it. See [configuration files](configuration.md).
-
 ";
+
+/// Formats the section of one code. Its heading is only the number, which makes that number its anchor.
+fn format_section(entry: &Entry) -> String {
+    let mark = if entry.verdict == Verdict::Retryable { " *Retried.*" } else { "" };
+    format!("\n### {}\n\n{}{mark}\n", entry.number, entry.meaning)
+}
+
+fn format_advice(entry: &Entry) -> String {
+    // Without a task name, `query-status` lists all tasks, which also helps if the name was wrong.
+    let advice = with_task(entry.workaround, "TASK").replace("query-status TASK", "query-status");
+    let advice = advice.strip_prefix("Please ").map_or_else(|| advice.clone(), capitalized);
+    format!("\n**What to do:** {advice}\n")
+}
 
 #[test]
 fn errors_page_is_up_to_date() {
-    let (mut rows, mut file_rows) = (Vec::new(), Vec::new());
+    let mut page = HEAD.to_owned();
+    let mut file_errors = FILE_ERRORS_HEAD.to_owned();
     for entry in Code::all() {
-        let mark = if entry.verdict == Verdict::Retryable { ", retried" } else { "" };
-        let mut row = vec![format!("{}{mark}", entry.number), entry.meaning.to_owned()];
         if FILE_ERRORS.contains(&entry.number) {
-            file_rows.push(row);
-            continue;
+            file_errors += &format_section(entry);
+        } else {
+            page += &format_section(entry);
+            page += &format_advice(entry);
         }
-        // Without a task name, `query-status` lists all tasks, which also helps if the name was wrong.
-        let advice = with_task(entry.workaround, "TASK").replace("query-status TASK", "query-status");
-        row.push(advice.strip_prefix("Please ").map_or_else(|| advice.clone(), capitalized));
-        rows.push(row);
     }
-    let table = markdown_table(&["Code", "What happened", "What to do"], rows);
-    let file_table = markdown_table(&["Code", "What is wrong"], file_rows);
-    assert_page_up_to_date("errors.md", &format!("{HEAD}{table}{FILE_ERRORS_HEAD}{file_table}"));
+    assert_page_up_to_date("errors.md", &(page + &file_errors));
 }
