@@ -64,7 +64,7 @@ pub async fn run(rows: u32, keep: bool) -> Result<bool> {
 
     if keep && !interrupted {
         match &outcome {
-            Ok(true) => {}
+            Ok(true) => restart_killed_members(&mut deployment).await?,
             Ok(false) => print_step("FAILED: source and target differ"),
             Err(error) => print_step(&format!("FAILED: {error:#}")),
         }
@@ -145,6 +145,17 @@ async fn kill_member(deployment: &mut Deployment, name: &str, probe: &Probe) -> 
     let delay = format_millis(probe.measure_failover(fault, FAILOVER_TIMEOUT).await?);
     print_detail(&format!("a row written after the kill reached the target after {delay}"));
     Ok(fault)
+}
+
+/// Completes the cluster again, so that the user who explores it is not warned about lost members.
+async fn restart_killed_members(deployment: &mut Deployment) -> Result<()> {
+    let cluster = &mut deployment.cluster;
+    for name in [cluster.names(true), cluster.names(false)].concat() {
+        if !cluster.member(&name)?.was_started() {
+            cluster.restart(&name)?;
+        }
+    }
+    cluster.wait_ready().await
 }
 
 /// Prints a dmctl command and its output. Fails unless the command exits with 0.

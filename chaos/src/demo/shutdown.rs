@@ -18,6 +18,8 @@ pub(super) fn print_instructions(deployment: &Deployment) -> Result<()> {
 
     println!("    export PATH={}:$PATH", shell_word(&path));
     println!("    export DM_MASTER_ADDR={}", deployment.cluster.master_addrs());
+    println!("    export SOURCE_PORT={} TARGET_PORT={}", deployment.source.port(), deployment.target.port());
+    println!("    export MYSQL_PWD={}", shell_word(deployment.source.password()));
     println!("    dmctl list-member");
     println!("    dmctl top");
     println!("    dmctl cutover {TASK} --back");
@@ -29,13 +31,9 @@ pub(super) fn print_instructions(deployment: &Deployment) -> Result<()> {
         }
     }
 
-    for (what, database) in [("source", &deployment.source), ("target", &deployment.target)] {
-        println!(
-            "    mariadb -h 127.0.0.1 -P {} -u root -p{}    # the {what}",
-            database.port(),
-            shell_word(database.password())
-        );
-    }
+    println!("    mariadb -h 127.0.0.1 -P $SOURCE_PORT -u root");
+    println!("    mariadb -h 127.0.0.1 -P $TARGET_PORT -u root");
+    print_step("docs/tutorial.md continues from here");
     Ok(())
 }
 

@@ -10,7 +10,7 @@
 //! real. The product syncs them before it continues, so a crash cannot lose them.
 //!
 //! Each seed runs in its own process, so that global state cannot make two runs differ. `RAFT_DM_SIM_SEEDS`
-//! sets the number of seeds (12 by default), and `RAFT_DM_SIM_FROM` the first seed. `replay` reads
+//! sets the number of seeds (13 by default), and `RAFT_DM_SIM_FROM` the first seed. `replay` reads
 //! `RAFT_DM_SIM_SEED`, `RAFT_DM_SIM_SWITCH` and `RAFT_DM_SIM_LOG` (a level such as `info`).
 mod cutover;
 mod ddl;

@@ -8,3 +8,4 @@ pub(crate) mod reader;
 mod shards;
 mod shown_output;
 mod transform;
+mod tutorial;

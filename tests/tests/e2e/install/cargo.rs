@@ -7,7 +7,8 @@ use super::{PROGRAMS, command::run_shell, workspace_dir};
 
 /// Returns the lines of the manifest's `table`, without comments and without the settings of the test tools.
 fn manifest_settings<'a>(manifest: &'a str, table: &str) -> Vec<&'a str> {
-    let section = manifest.lines().skip_while(|line| *line != table).skip(1).take_while(|line| !line.starts_with('['));
+    let section =
+        manifest.lines().skip_while(|line| *line != table).skip(1).take_while(|line| !line.starts_with('['));
     let skipped = ["#", "dm-chaos ", "dm-tests."];
     section.filter(|line| !line.is_empty() && !skipped.iter().any(|start| line.starts_with(start))).collect()
 }
