@@ -61,5 +61,6 @@ print_summary >"$book/src/SUMMARY.md"
 cp deploy/manual/* "$book"
 # This writes the script that draws the diagrams, so that the site needs no network.
 mdbook-mermaid install "$book" 2>"$book/mermaid.log" || { cat "$book/mermaid.log" >&2; exit 1; }
-MDBOOK_LOG=warn mdbook build --dest-dir "$out" "$book"
+# The preprocessor warns about every patch release of mdBook.
+MDBOOK_LOG=warn mdbook build --dest-dir "$out" "$book" 2>&1 | sed '/preprocessor was built against/d' >&2
 echo "The manual is in $out/index.html"

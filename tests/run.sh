@@ -136,7 +136,8 @@ within_time_limit() {
 install_servers() {
     ./deploy/test-tools/conda-install.sh
     cargo nextest --version >/dev/null 2>&1 || ./deploy/test-tools/conda-install.sh nextest
-    [ -z "$gate$full$extended" ] || ./deploy/test-tools/conda-install.sh mdbook
+    # A filter may select the test of the manual's site.
+    [ "$profile" = quick ] || ./deploy/test-tools/conda-install.sh mdbook
     # debootstrap uses one core.
     if [ -n "$gate$full" ]; then
         echo mysql mariadb-10.5 mariadb-11.8 | xargs --max-args=1 --max-procs=3 ./deploy/test-tools/server-root.sh

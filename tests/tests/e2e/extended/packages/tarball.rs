@@ -27,6 +27,7 @@ async fn the_programs_are_static_and_resolve_names_on_an_older_debian() {
         assert!(!["INTERP", "NEEDED", ".symtab", ".debug_line"].iter().any(|p| parts.contains(p)), "{parts}");
     }
     let share = dir.join("upper/opt/share");
+    assert!(share.join("doc/raft-dm/html/docs/tutorial.html").is_file(), "the manual's site is missing");
     let copyright = fs::read_to_string(share.join("doc/raft-dm/copyright")).unwrap();
     assert_contains_all(&copyright, &["GNU C Library", "  sled 0.34.7: ", "==== tokio ", "==== ring "]);
     let samples = run_shell(&share, "ls raft-dm/samples").await.unwrap();
