@@ -17,11 +17,18 @@ rm -rf "$directory"
 mkdir -p "$directory/release"
 tar --extract --file "$tarball" --strip-components 1 --directory "$directory/release"
 
+# Without these variables, a master or a worker executes itself again to set them, and that would bypass the emulator.
+declare -A settings=(
+    [dm-master]='MALLOC_ARENA_MAX=1 MALLOC_MMAP_THRESHOLD_=262144'
+    [dm-worker]='MYSQL_ASYNC_BUFFER_SIZE_CAP=0'
+    [dmctl]=''
+)
 for program in dm-master dm-worker dmctl; do
     # `dmctl migrate` prefers the master and the worker in its own directory to those on PATH.
     mkdir "$directory/release/$program"
     mv "$directory/release/bin/$program" "$directory/release/$program"
-    printf '#!/bin/bash\nexec %q %q "$@"\n' "$emulator" "$directory/release/$program/$program" >"$directory/$program"
+    printf '#!/bin/bash\n%s exec %q %q "$@"\n' "${settings[$program]}" "$emulator" "$directory/release/$program/$program" \
+        >"$directory/$program"
     chmod +x "$directory/$program"
 done
 echo "$directory"

@@ -1,7 +1,7 @@
 //! Updates of consecutive keys, whose values `ELT` or nested CASEs select.
 
 use anyhow::Result;
-use dm_tests::{Pair, pairs, wait_until};
+use dm_tests::{Pair, Server, pairs, wait_until};
 
 use super::{TIMEOUT, load, logged, numbers, start};
 
@@ -65,16 +65,18 @@ async fn replicate_range_updates(pair: Pair) -> Result<()> {
         }
         fixture.cluster.attach_logs(fixture.wait_equal(TIMEOUT, &["shop"]).await)?;
     }
-    assert_eq!(
-        logged(target, "COUNT(*) > 0", "%`c11`=ELT(`id`-1+1,%WHERE `id` BETWEEN 1 AND 300%").await?,
-        1
-    );
+
+    // The tests' MySQL 5.7 can end the scan of a range after its first row, so it must get a list of the keys instead.
+    let truncates_scans = pair.1 == Server::MySql57;
+    let keys = if truncates_scans { "`id` IN (1,2,3," } else { "`id` BETWEEN 1 AND 300" };
+    assert_eq!(logged(target, "COUNT(*) > 0", &format!("%`c11`=ELT(`id`-1+1,%WHERE {keys}%")).await?, 1);
+    assert_eq!(logged(target, "COUNT(*) = 0", "%UPDATE `shop`.%BETWEEN%").await?, u64::from(truncates_scans));
 
     target.run(&["DELETE FROM shop.low WHERE id = 200"]).await?;
     source.run(&["UPDATE shop.low SET c0 = n"]).await?;
     wait_until(TIMEOUT, "the missing row to be reported", async || {
         let log = fixture.cluster.member("w1")?.log_text()?;
-        Ok(log.contains("1 of the rows of `shop`.`low` with `id` BETWEEN 1 AND 300"))
+        Ok(log.contains(&format!("1 of the rows of `shop`.`low` with {keys}")))
     })
     .await
 }
