@@ -14,7 +14,10 @@ else
     cargo=(cargo build --locked --release --package={dm-master,dm-worker,dmctl,dm-chaos} "$@")
 fi
 
-# With --target, the flag does not apply to procedural macros, which cannot be linked statically.
-RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" "${cargo[@]}" --target "$target" \
-    --message-format json-render-diagnostics \
+flags="${RUSTFLAGS:-} -C target-feature=+crt-static"
+# GNU ld warns that static lookups of hosts and users need shared libraries. proto/process/src/nss.c ensures that they do not.
+[[ $target != aarch64-* ]] || flags+=' -A linker-messages'
+
+# With --target, the flags do not apply to procedural macros, which cannot be linked statically.
+RUSTFLAGS=$flags "${cargo[@]}" --target "$target" --message-format json-render-diagnostics \
     | jq -r '.executable // "" | select(endswith("/dmctl")) | rtrimstr("/dmctl")'

@@ -65,3 +65,22 @@ async fn the_programs_are_static_and_resolve_names_on_an_older_debian() {
     let status = call_http(&format!("{address}:8261"), "GET", "/status", &Value::Null).await.unwrap();
     assert_eq!(status.0, 200);
 }
+
+/// A job of an LDAP user can lack `HOME`. The modules that the machine's nsswitch.conf names would crash a static program.
+#[tokio::test]
+async fn dmctl_loads_no_library_to_find_the_home_of_an_unknown_user() {
+    let scratch = Scratch::new("home").unwrap();
+    let script = format!(
+        "tar xzf '{}' --strip-components 1; chmod a+rx .; echo 'passwd: files systemd' > nsswitch.conf
+         unshare --mount sh -ec 'mount --bind nsswitch.conf /etc/nsswitch.conf
+             ! strace --follow-forks --trace=execve,openat --output=calls setpriv --reuid 54321 --regid 54321 --clear-groups \
+                 env -i bin/dmctl migrate mysql://dm@127.0.0.1:1/shop mysql://dm@127.0.0.1:2'
+         sed -n '/execve(\"bin.dmctl/,$p' calls",
+        Dist::from_env().tarball().display()
+    );
+
+    let output = run_shell(scratch.path(), &script).await.unwrap();
+    assert_contains_all(&output, &["/etc/passwd", "--data-dir"]);
+    let loads_library = output.lines().any(|call| call.contains("openat(") && call.contains(".so"));
+    assert!(!loads_library, "{output}");
+}
