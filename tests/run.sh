@@ -7,7 +7,7 @@
 #   tests/run.sh --full          the lints, and all tests but the extended ones. Needs root
 #   tests/run.sh --extended      further version pairs, old releases' programs, packages, real applications and long
 #                                runs. Needs root. Together with --full: everything
-#   tests/run.sh --part NAME     one part of --extended, which takes less than an hour: worker, cluster, components,
+#   tests/run.sh --part NAME     one part of --extended, which takes up to an hour: worker, cluster, components,
 #                                packages or differential
 #   tests/run.sh --optimise      uses a separate, slower build that includes clippy, and whose tests are faster; CI does
 #   tests/run.sh --lint          formatting and lints only
