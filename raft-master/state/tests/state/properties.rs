@@ -288,7 +288,9 @@ proptest! {
                 }
             }
             if !live.is_empty() && old.is_none() {
-                prop_assert!(source.binding.is_some(), "an unbound source is bound while any worker is live");
+                // After a restore, a takeover must wait until the source's subtasks are confirmed.
+                let is_held = before.is_source_held(id);
+                prop_assert_eq!(source.binding.is_some(), !is_held, "an unbound source is bound unless it is held");
             }
         }
         // The scheduler is pure, so it still proposes nothing when it is called again.
