@@ -1,19 +1,40 @@
-//! Caches the configurations that a worker has received, so that later assignments in the session can omit
-//! them.
+//! Caches the configurations and the lists of sources that a worker has received, so that later assignments in the
+//! session can omit them.
 use std::collections::BTreeMap;
 
 use crate::worker::Assignment;
 
-/// The configurations of a session's last assignment, by source and task. The task is empty for the
-/// configuration of the source itself.
+/// The parts of a session's last assignment that the next assignment may omit, by source and task.
 #[derive(Debug, Default)]
-pub struct SessionConfigCache(BTreeMap<(String, String), String>);
+pub struct SessionConfigCache {
+    /// The task is empty for the configuration of the source itself.
+    configs: BTreeMap<(String, String), String>,
+    task_sources: BTreeMap<(String, String), Vec<String>>,
+}
 
 impl SessionConfigCache {
-    /// Fills in the configurations that `assignment` omits, and replaces the cache with its configurations.
-    /// Fails if an omitted configuration is not cached.
+    /// Fills in what `assignment` omits, and replaces the cache with the result. Fails if an omitted configuration
+    /// is not cached.
     pub fn fill_omitted(&mut self, assignment: &mut Assignment) -> Result<(), String> {
-        let mut previous = std::mem::take(&mut self.0);
+        self.fill_task_sources(assignment);
+        self.fill_configs(assignment)
+    }
+
+    fn fill_task_sources(&mut self, assignment: &mut Assignment) {
+        let mut previous = std::mem::take(&mut self.task_sources);
+        for source in &mut assignment.sources {
+            for subtask in &mut source.subtasks {
+                let key = (source.source_id.clone(), subtask.task.clone());
+                if subtask.task_sources.is_empty() {
+                    subtask.task_sources = previous.remove(&key).unwrap_or_default();
+                }
+                self.task_sources.insert(key, subtask.task_sources.clone());
+            }
+        }
+    }
+
+    fn fill_configs(&mut self, assignment: &mut Assignment) -> Result<(), String> {
+        let mut previous = std::mem::take(&mut self.configs);
         let mut complete = |source: &str, task: &str, config: &mut String, as_before: &mut bool| {
             let key = (source.to_owned(), task.to_owned());
             if *as_before {
@@ -26,7 +47,7 @@ impl SessionConfigCache {
                 };
                 *config = before;
             }
-            self.0.insert(key, config.clone());
+            self.configs.insert(key, config.clone());
             Ok(())
         };
 

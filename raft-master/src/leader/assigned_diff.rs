@@ -6,8 +6,7 @@ use dm_state::{Diff, State, Task};
 
 use crate::vault::Vault;
 
-/// A diff with the source files that it needs. All subtasks share one value, because a copy for each would make
-/// the cost of every log entry quadratic in the number of sources.
+/// A diff with the source files that it needs.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AssignedDiff {
     diff: Diff,

@@ -16,18 +16,44 @@ use crate::vault::Vault;
 
 type NamedSubtask<'a> = (&'a String, &'a dm_state::Subtask);
 
-/// The diff of each task, which all its sources share.
-type SharedDiffs<'a> = BTreeMap<&'a String, Option<Arc<AssignedDiff>>>;
+/// The values that all subtasks of a task have in common. They grow with the task's sources, so a copy for each subtask
+/// would make the cost of every log entry quadratic.
+#[derive(Debug, PartialEq, Eq)]
+struct SharedTask {
+    /// The sources on which the task exists.
+    sources: Vec<String>,
+    diff: Option<AssignedDiff>,
+}
+
+impl SharedTask {
+    fn new(state: &State, name: &str) -> Self {
+        let task = state.tasks.get(name);
+        Self {
+            sources: task.iter().flat_map(|task| task.subtasks.keys()).cloned().collect(),
+            diff: task.and_then(|task| AssignedDiff::new(state, task)),
+        }
+    }
+}
+
+/// The shared values that one computation has needed so far, by task name.
+type SharedTasks<'a> = BTreeMap<&'a String, Arc<SharedTask>>;
+
+/// The large parts of a subtask's message, which are sent only if they have changed.
+#[derive(Debug, PartialEq, Eq)]
+struct SubtaskAttachments {
+    /// The stored configuration.
+    config: Arc<str>,
+    task: Arc<SharedTask>,
+}
 
 /// One bound source with its subtasks. The configurations make up most of its size, so they are shared with the state.
 #[derive(Debug, PartialEq)]
 struct SourceAssignment {
-    /// The message without the configurations, diffs and cutovers.
+    /// The message without the configuration, the attachments and the cutovers.
     message: BoundSource,
     config: Arc<str>,
-    /// The stored configuration of each subtask in `message`.
-    task_configs: Vec<Arc<str>>,
-    diffs: Vec<(String, Arc<AssignedDiff>)>,
+    /// One entry for each subtask in `message`.
+    attachments: Vec<SubtaskAttachments>,
     /// The active cutovers that this source coordinates.
     cutovers: Vec<CutoverAssignment>,
 }
@@ -41,7 +67,7 @@ impl SourceAssignment {
         state: &State,
         id: &str,
         mut subtasks: Vec<NamedSubtask<'a>>,
-        diffs: &mut SharedDiffs<'a>,
+        tasks: &mut SharedTasks<'a>,
     ) -> Option<Self> {
         let source = state.sources.get(id)?;
         let epoch = source.binding.as_ref()?.epoch;
@@ -66,16 +92,13 @@ impl SourceAssignment {
             drain: state.cutover_of(task).and_then(|cutover| cutover.drain_for(task, id)).cloned(),
             switched: state.is_switched(task),
             switching: state.cutover_of(task).is_some_and(|cutover| !cutover.stage().is_settled()),
-            task_sources: state.tasks.get(*task).iter().flat_map(|t| t.subtasks.keys()).cloned().collect(),
             start_position: s.start_position.clone(),
             ..Subtask::default()
         });
 
-        let own_diffs = subtasks.iter().filter_map(|(task, _)| {
-            let diff = diffs
-                .entry(*task)
-                .or_insert_with(|| AssignedDiff::new(state, state.tasks.get(*task)?).map(Arc::new));
-            diff.clone().map(|diff| ((*task).clone(), diff))
+        let attachments = subtasks.iter().map(|(name, subtask)| {
+            let task = tasks.entry(*name).or_insert_with(|| Arc::new(SharedTask::new(state, name)));
+            SubtaskAttachments { config: subtask.config.clone(), task: Arc::clone(task) }
         });
         let coordinated = state.cutovers.values().filter(|c| {
             c.is_active() && c.coordinating_source() == id && !state.has_held_cutover(&c.status.task)
@@ -90,15 +113,20 @@ impl SourceAssignment {
                 ..BoundSource::default()
             },
             config: source.config.clone(),
-            task_configs: subtasks.iter().map(|(_, subtask)| subtask.config.clone()).collect(),
-            diffs: own_diffs.collect(),
+            attachments: attachments.collect(),
             cutovers: coordinated.map(|cutover| CutoverAssignment::new(state, cutover)).collect(),
         })
     }
 
-    fn task_config(&self, task: &str) -> Option<&Arc<str>> {
+    fn attachments_of(&self, task: &str) -> Option<&SubtaskAttachments> {
         let index = self.message.subtasks.binary_search_by(|subtask| subtask.task.as_str().cmp(task)).ok()?;
-        self.task_configs.get(index)
+        self.attachments.get(index)
+    }
+
+    /// Returns the diffs of the source's tasks, with the task names.
+    fn diffs(&self) -> impl Iterator<Item = (&String, &AssignedDiff)> {
+        let subtasks = self.message.subtasks.iter().zip(&self.attachments);
+        subtasks.filter_map(|(subtask, attachments)| Some((&subtask.task, attachments.task.diff.as_ref()?)))
     }
 
     fn to_message(&self, previous: Option<&Self>, vault: &Vault) -> Result<BoundSource, Error> {
@@ -107,11 +135,19 @@ impl SourceAssignment {
         source.config =
             if source.config_as_before { String::new() } else { vault.open(&self.config)?.into_owned() };
 
-        for (subtask, config) in source.subtasks.iter_mut().zip(&self.task_configs) {
-            let sent = previous.and_then(|previous| previous.task_config(&subtask.task));
-            subtask.config_as_before = is_unchanged(config, sent);
+        for (subtask, SubtaskAttachments { config, task }) in
+            source.subtasks.iter_mut().zip(&self.attachments)
+        {
+            let sent = previous.and_then(|previous| previous.attachments_of(&subtask.task));
+            subtask.config_as_before = is_unchanged(config, sent.map(|sent| &sent.config));
             subtask.config =
                 if subtask.config_as_before { String::new() } else { vault.open(config)?.into_owned() };
+
+            let has_sources =
+                sent.is_some_and(|sent| Arc::ptr_eq(&sent.task, task) || sent.task.sources == task.sources);
+            if !has_sources {
+                subtask.task_sources.clone_from(&task.sources);
+            }
         }
 
         source.cutovers =
@@ -140,8 +176,8 @@ impl WorkerAssignment {
         self.sources.len()
     }
 
-    /// Builds the message for the worker, with decrypted configurations. Omits those that are unchanged from
-    /// `previous`, the last assignment sent on this stream.
+    /// Builds the message for the worker, with decrypted configurations. Omits the configurations and the lists of
+    /// sources that are unchanged from `previous`, the last assignment sent on this stream.
     pub fn to_message(&self, previous: Option<&Self>, vault: &Vault) -> Result<Assignment, Error> {
         let sources = self.sources.iter().map(|(id, source)| {
             source.to_message(previous.and_then(|previous| previous.sources.get(id)).map(Arc::as_ref), vault)
@@ -153,10 +189,9 @@ impl WorkerAssignment {
             sources: sources.collect::<Result<_, _>>()?,
         };
 
-        let diffs: BTreeMap<_, _> =
-            self.sources.values().flat_map(|source| source.diffs.iter().cloned()).collect();
+        let diffs: BTreeMap<_, _> = self.sources.values().flat_map(|source| source.diffs()).collect();
         for (task, diff) in diffs {
-            diff.add_to_message(&task, &mut assignment, vault)?;
+            diff.add_to_message(task, &mut assignment, vault)?;
         }
         Ok(assignment)
     }
@@ -188,10 +223,10 @@ impl Assignments {
         let mut assignments = Self { index, by_worker: by_worker.collect() };
 
         let mut subtasks = state.tasks_by_source();
-        let mut diffs = SharedDiffs::new();
+        let mut tasks = SharedTasks::new();
         for id in state.sources.keys() {
             if let Some(source) =
-                SourceAssignment::new(state, id, subtasks.remove(id).unwrap_or_default(), &mut diffs)
+                SourceAssignment::new(state, id, subtasks.remove(id).unwrap_or_default(), &mut tasks)
             {
                 assignments.insert(state, source);
             }
@@ -203,14 +238,14 @@ impl Assignments {
     #[must_use]
     pub fn updated(&self, state: &State, index: u64, changed: &BTreeSet<String>) -> Self {
         let mut assignments = Self { index, by_worker: self.by_worker.clone() };
-        let mut diffs = SharedDiffs::new();
+        let mut tasks = SharedTasks::new();
         for id in changed {
             if let Some(owner) =
                 assignments.by_worker.values_mut().find(|worker| worker.sources.contains_key(id.as_str()))
             {
                 Arc::make_mut(owner).sources.remove(id.as_str());
             }
-            if let Some(source) = SourceAssignment::new(state, id, state.tasks_of(id).collect(), &mut diffs) {
+            if let Some(source) = SourceAssignment::new(state, id, state.tasks_of(id).collect(), &mut tasks) {
                 assignments.insert(state, source);
             }
         }
@@ -262,8 +297,8 @@ mod tests {
         })
     }
 
-    #[test]
-    fn each_configuration_is_sent_once_per_session() {
+    /// Returns a state in which worker `w1` has source `s1`, and `w2` has `s2`.
+    fn two_bound_sources() -> State {
         let mut state = State::default();
         for (worker, source, incarnation) in [("w1", "s1", 1), ("w2", "s2", 2)] {
             let (name, worker, source_id) = (worker.to_owned(), worker.to_owned(), source.to_owned());
@@ -274,6 +309,41 @@ mod tests {
             run(&mut state, Body::PutSource(put));
             run(&mut state, Body::Bind(raft::Bind { source_id, worker, incarnation, ..Default::default() }));
         }
+        state
+    }
+
+    #[test]
+    fn the_sources_of_a_task_are_sent_only_when_they_change() {
+        let mut state = two_bound_sources();
+        let mut cache = SessionConfigCache::default();
+        let mut previous: Option<Arc<WorkerAssignment>> = None;
+        // Returns the list in the message, and the list that the worker uses.
+        let mut send = |state: &State| {
+            let current = Assignments::new(state, 1, Duration::ZERO).for_process("w1", 1).unwrap().clone();
+            let mut message = current.to_message(previous.as_deref(), &Vault::default()).unwrap();
+            previous = Some(current);
+
+            let sent = message.sources[0].subtasks[0].task_sources.join(",");
+            cache.fill_omitted(&mut message).unwrap();
+            [sent, message.sources[0].subtasks[0].task_sources.join(",")]
+        };
+
+        run(&mut state, start("a", "text", "s1"));
+        assert_eq!(send(&state), ["s1", "s1"]);
+        assert_eq!(send(&state), ["", "s1"]);
+
+        run(&mut state, start("a", "text", "s2"));
+        assert_eq!(send(&state), ["s1,s2", "s1,s2"]);
+        assert_eq!(send(&state), ["", "s1,s2"]);
+
+        let stop = raft::RemoveSubtasks { task: "a".into(), sources: vec!["s2".into()], forget: false };
+        run(&mut state, Body::RemoveSubtasks(stop));
+        assert_eq!(send(&state), ["s1", "s1"]);
+    }
+
+    #[test]
+    fn each_configuration_is_sent_once_per_session() {
+        let mut state = two_bound_sources();
         run(&mut state, start("a", "text a", "s1"));
         let of = |state: &State| {
             let assignments = Assignments::new(state, 1, Duration::ZERO);
